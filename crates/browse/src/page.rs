@@ -1,6 +1,7 @@
 //! The limits of one page.
 
 use proto::mvccpb;
+pub use store::IsWanted;
 use store::{KeyValue, Refusal, VersionRef};
 
 /// Number of entries of a page whose request has no limit.
@@ -15,9 +16,6 @@ const WORK_MAX: usize = if cfg!(test) { 25 } else { 100_000 };
 const BYTES_PER_WORK: usize = 256;
 /// Work between two checks for cancellation.
 const CHECK_INTERVAL: usize = WORK_MAX / 25;
-
-/// Returns whether the client still waits for the page.
-pub type IsWanted<'a> = &'a dyn Fn() -> bool;
 
 /// The reason why there is no page.
 #[derive(Debug, PartialEq, Eq)]

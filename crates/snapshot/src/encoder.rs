@@ -10,7 +10,7 @@ use aws_lc_rs::digest::{Context, SHA256};
 use prost::Message;
 use replica::{Auth, EtcdAuth};
 use std::sync::Arc;
-use store::{Export, Unreadable, View};
+use store::{Export, IsWanted, Unreadable, View};
 
 const PAGE_BYTES: usize = 4096;
 
@@ -48,6 +48,20 @@ impl Encoder {
 
     /// Does the same for pages of at least 128 bytes. Tests use small ones to get deep trees.
     pub fn with_page_size(view: &View, auth: &Auth, page_bytes: usize) -> Encoder {
+        Encoder::measure(view, auth, page_bytes, &|| true).expect("it is always wanted")
+    }
+
+    /// Does as [`Encoder::new`], but returns `None` once the snapshot is no longer wanted.
+    pub fn while_wanted(view: &View, auth: &Auth, is_wanted: IsWanted<'_>) -> Option<Encoder> {
+        Encoder::measure(view, auth, PAGE_BYTES, is_wanted)
+    }
+
+    fn measure(
+        view: &View,
+        auth: &Auth,
+        page_bytes: usize,
+        is_wanted: IsWanted<'_>,
+    ) -> Option<Encoder> {
         let mut leases: Vec<_> = view.leases().map(|lease| (lease.id.0, lease.ttl)).collect();
         leases.sort_unstable_by_key(|(id, _)| id.cast_unsigned());
         let records = Records {
@@ -62,10 +76,14 @@ impl Encoder {
         };
         let mut counted = Records { versions: records.versions.for_measuring(), ..records.clone() };
         let mut counter = Writer::counting(page_bytes);
-        while counted.write_next(&mut counter).expect("no value is read") {}
+        while counted.write_next(&mut counter).expect("no value is read") {
+            if !is_wanted() {
+                return None;
+            }
+        }
         let layout = counter.finish();
         let (writer, hash) = (Writer::new(layout), Context::new(&SHA256));
-        Encoder { records, layout, writer, is_finished: false, hash }
+        Some(Encoder { records, layout, writer, is_finished: false, hash })
     }
 
     /// Returns the length of the database in bytes, without the hash that follows it.

@@ -8,7 +8,7 @@ use values::Unreadable;
 use crate::command::{KeyValue, Limits, Op, Range, Refusal, Revision, Txn};
 use crate::command_values::CommandValues;
 use crate::outcome::{OpOutcome, Outcome, RangeResult, TxnOutcome};
-use crate::view::View;
+use crate::view::{IsWanted, View};
 
 /// Keys of the largest range that is read at once. Keeping a view instead costs the writer a copy
 /// of the nodes that it changes next.
@@ -172,21 +172,22 @@ impl View {
     /// Answers a transaction as [`View::txn`] does, but reads no large range yet.
     ///
     /// # Errors
-    /// Those of [`View::txn`].
-    pub fn lazy_txn(&self, txn: &Txn) -> Result<LazyOutcome, Refusal> {
+    /// Those of [`View::txn`], or the outcome is no longer wanted.
+    pub fn lazy_txn(&self, txn: &Txn, is_wanted: IsWanted<'_>) -> Result<LazyOutcome, Refusal> {
         txn.check(&Limits { txn_ops_max: usize::MAX })?;
-        self.lazy_branch(txn)
+        self.lazy_branch(txn, is_wanted)
     }
 
-    fn lazy_branch(&self, txn: &Txn) -> Result<LazyOutcome, Refusal> {
-        let succeeded = self.all_hold(&txn.compare, &mut CommandValues::from_disk())?;
+    fn lazy_branch(&self, txn: &Txn, is_wanted: IsWanted<'_>) -> Result<LazyOutcome, Refusal> {
+        let succeeded =
+            self.all_hold_while(&txn.compare, &mut CommandValues::from_disk(), is_wanted)?;
         let ops = if succeeded { &txn.success } else { &txn.failure };
         let responses = ops.iter().map(|op| match op {
             Op::Range(range) => {
                 self.readable_in_txn(range)?;
                 Ok(LazyOutcome::Range(self.revision(), self.lazy_keys(range)))
             }
-            Op::Txn(txn) => self.lazy_branch(txn),
+            Op::Txn(txn) => self.lazy_branch(txn, is_wanted),
             Op::Put(_) | Op::DeleteRange(_) | Op::Empty => Err(Refusal::KeyNotFound),
         });
         Ok(LazyOutcome::Txn(succeeded, responses.collect::<Result<_, _>>()?))

@@ -7,7 +7,7 @@ use values::Unreadable;
 use crate::command::{KeyValue, Range, Refusal, SortOrder, SortTarget};
 use crate::record::{Address, Record};
 use crate::span::Span;
-use crate::view::{View, answer, has_filters};
+use crate::view::{IsWanted, View, answer, check_wanted, has_filters};
 
 /// Memory for each key while a range is sorted: its candidate, and half of one for the sort.
 pub const SORTED_KEY_BYTES: usize = size_of::<Candidate>() * 3 / 2;
@@ -32,11 +32,11 @@ impl View {
     /// Finds the keys that [`View::range`] returns. Only an order by value reads them.
     ///
     /// # Errors
-    /// Those of [`View::range`].
-    pub fn select(&self, range: &Range) -> Result<Selection, Refusal> {
+    /// Those of [`View::range`], or the keys are no longer wanted.
+    pub fn select(&self, range: &Range, is_wanted: IsWanted<'_>) -> Result<Selection, Refusal> {
         range.check()?;
         self.check_readable(range.revision)?;
-        Ok(self.select_readable(range)?)
+        Ok(self.select_readable(range, is_wanted)?)
     }
 
     /// Reads a version that [`View::select`] has found for a range in this view.
@@ -51,7 +51,11 @@ impl View {
         if range.is_selective() { each * self.candidates_max(range) } else { 0 }
     }
 
-    pub(crate) fn select_readable(&self, range: &Range) -> Result<Selection, Unreadable> {
+    pub(crate) fn select_readable(
+        &self,
+        range: &Range,
+        is_wanted: IsWanted<'_>,
+    ) -> Result<Selection, Unreadable> {
         let limit = limit_of(range);
         // As in etcd: without an order and filters the cut is made in key order, and then sorted.
         let is_cut = range.sort_order == SortOrder::None && !has_filters(range);
@@ -61,9 +65,10 @@ impl View {
         let mut sorted = Ok(());
         let mut visit = |record: Record<'_>| {
             count += 1;
-            if passed < wanted && !range.count_only && passes(range, &record) {
+            sorted = check_wanted(&record, is_wanted);
+            if sorted.is_ok() && passed < wanted && !range.count_only && passes(range, &record) {
                 if found.len() >= buffer_len(limit) {
-                    sorted = self.keep_first(&mut found, range, limit);
+                    sorted = self.keep_first(&mut found, range, limit, is_wanted);
                 }
                 passed += 1;
                 found.push((rank(range, &record, count), record.at));
@@ -77,7 +82,7 @@ impl View {
             self.scan_live(&span, &mut visit);
         }
         sorted?;
-        self.keep_first(&mut found, range, limit)?;
+        self.keep_first(&mut found, range, limit, is_wanted)?;
         let mut versions: Vec<Address> = found.into_iter().map(|(_, at)| at).collect();
         versions.shrink_to_fit();
         Ok(Selection { versions, more: passed > limit, count })
@@ -94,9 +99,10 @@ impl View {
         found: &mut Vec<Candidate>,
         range: &Range,
         limit: usize,
+        is_wanted: IsWanted<'_>,
     ) -> Result<(), Unreadable> {
         if range.sort_target == SortTarget::Value {
-            self.sort_by_value(found, range.sort_order == SortOrder::Descend, limit)?;
+            self.sort_by_value(found, range.sort_order == SortOrder::Descend, limit, is_wanted)?;
         } else {
             found.sort_by_key(|(rank, _)| *rank);
         }

@@ -150,6 +150,13 @@ mod tests {
     }
 
     #[test]
+    fn sort_reads_no_value_after_its_client_has_left() {
+        let (view, range) = (store().view(), Range { sort_target: SortTarget::Value, ..all() });
+        let end = READS.get() + 3;
+        assert_eq!(reads(|| assert!(view.select(&range, &|| READS.get() < end).is_err())), 3);
+    }
+
+    #[test]
     fn values_are_read_once() {
         let mut store = store();
         let view = store.view();

@@ -7,7 +7,7 @@
 use values::{Purpose, Unreadable};
 
 use crate::selection::Candidate;
-use crate::view::View;
+use crate::view::{IsWanted, View, check_wanted};
 
 /// Bytes of a value that its description has, from the first one that differs from the pivot's.
 const DESCRIBED_BYTES: usize = 7;
@@ -23,8 +23,13 @@ impl View {
         candidates: &mut [Candidate],
         is_descending: bool,
         limit: usize,
+        is_wanted: IsWanted<'_>,
     ) -> Result<(), Unreadable> {
-        let value = |(_, version): &Candidate| self.held(*version).read_value(Purpose::Scan);
+        let value = |(_, version): &Candidate| {
+            let record = self.held(*version);
+            check_wanted(&record, is_wanted)?;
+            record.read_value(Purpose::Scan)
+        };
         let mut groups = Vec::from_iter((candidates.len() > 1).then_some(0..candidates.len()));
         while let Some(group) = groups.pop() {
             let (mut start, group) = (group.start, &mut candidates[group]);

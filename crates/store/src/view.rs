@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use values::{Cache, Unreadable};
+use values::{Cache, ReadError, Unreadable};
 
 use crate::command::{
     Compare, CompareResult, CompareTarget, KeyValue, LeaseId, Limits, Op, Operand, Range, Refusal,
@@ -40,6 +40,9 @@ pub struct View {
     pub(crate) cost_limits: CostLimits,
     pub(crate) tally: Tally,
 }
+
+/// Returns whether the client of a long read still waits for its result.
+pub type IsWanted<'a> = &'a dyn Fn() -> bool;
 
 /// The operations that a store has applied since it was created or loaded. Only for metrics: it is
 /// not stored, and differs between members.
@@ -342,13 +345,24 @@ impl View {
         compares: &[Compare],
         values: &mut CommandValues,
     ) -> Result<bool, Unreadable> {
+        self.all_hold_while(compares, values, &|| true)
+    }
+
+    /// Does the same, and fails once the result is no longer wanted.
+    pub(crate) fn all_hold_while(
+        &self,
+        compares: &[Compare],
+        values: &mut CommandValues,
+        is_wanted: IsWanted<'_>,
+    ) -> Result<bool, Unreadable> {
         for compare in compares {
             let mut last = None;
-            self.scan_live(&Span::new(&compare.key, &compare.range_end), &mut |record| match last
-                .insert(holds_for(compare, Some(&record), values))
-            {
-                Ok(true) => ControlFlow::Continue(()),
-                _ => ControlFlow::Break(()),
+            self.scan_live(&Span::new(&compare.key, &compare.range_end), &mut |record| {
+                let wanted = check_wanted(&record, is_wanted);
+                match last.insert(wanted.and_then(|()| holds_for(compare, Some(&record), values))) {
+                    Ok(true) => ControlFlow::Continue(()),
+                    _ => ControlFlow::Break(()),
+                }
             });
             if !last.unwrap_or_else(|| holds_for(compare, None, values))? {
                 return Ok(false);
@@ -402,7 +416,7 @@ impl View {
     /// Returns the answer to a well-formed range at a readable revision.
     pub(crate) fn read(&self, range: &Range) -> Result<RangeResult, Unreadable> {
         if range.is_selective() {
-            let Selection { versions, more, count } = self.select_readable(range)?;
+            let Selection { versions, more, count } = self.select_readable(range, &|| true)?;
             let kvs = versions.into_iter().map(|at| self.selected(at, range)).collect();
             return Ok(RangeResult { kvs, more, count });
         }
@@ -493,6 +507,12 @@ impl View {
             Span::From(from, to) => self.tree.scan(&self.history, from, to, false, &mut show),
         }
     }
+}
+
+/// Ends a long read at this record if its client has left.
+pub(crate) fn check_wanted(record: &Record<'_>, is_wanted: IsWanted<'_>) -> Result<(), Unreadable> {
+    let cancelled = || Unreadable { key: record.share_key(), error: ReadError::Cancelled };
+    is_wanted().then_some(()).ok_or_else(cancelled)
 }
 
 pub(crate) fn has_filters(range: &Range) -> bool {

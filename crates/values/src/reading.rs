@@ -40,6 +40,8 @@ pub struct Unreadable {
 pub enum ReadError {
     /// The caller must not wait, and the value is not in memory.
     NotInMemory,
+    /// The client of the read has left.
+    Cancelled,
     /// The value was compacted, and its file was removed because the disk is low.
     Compacted,
     /// The disk has failed as this text says, and a retry may succeed.
@@ -220,6 +222,7 @@ impl fmt::Display for Unreadable {
         write!(f, "cannot read a value of key \"{key}\": ")?;
         match &self.error {
             ReadError::NotInMemory => f.write_str("it is not in memory"),
+            ReadError::Cancelled => f.write_str("the request was cancelled"),
             ReadError::Compacted => f.write_str("it was compacted, and the disk is low; retry"),
             ReadError::Disk(why) => write!(f, "{why}; retry, or use another member"),
             ReadError::Inaccessible => f.write_str("its file hangs or may not be read; check the disk and the file's owner, then retry"),

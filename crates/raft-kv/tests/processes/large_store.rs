@@ -2,6 +2,7 @@
 
 mod commands;
 mod corruption;
+mod long_reads;
 
 use std::path::PathBuf;
 

@@ -166,8 +166,8 @@ impl Shared {
                 // Any keys may be below a name, a million too.
                 Next::Long(response) => self
                     .resources
-                    .readers
-                    .run(Holder::default(), Length::Long, |_| response.decode())
+                    .readers_for(Length::Scan)
+                    .run(Holder::default(), Length::Scan, |_| response.decode())
                     .await
                     .map_err(status::unreadable),
                 Next::Working => {

@@ -120,7 +120,8 @@ impl PageRequest for pb::FindRequest {
     type Response = pb::FindResponse;
 
     fn scope(&self) -> Scope {
-        Scope::of_prefix(&self.prefix, self.serializable, Length::Long)
+        let length = if self.in_values { Length::Search } else { Length::Long };
+        Scope::of_prefix(&self.prefix, self.serializable, length)
     }
 
     fn read(&self, (state, header, is_wanted): Source<'_>) -> Result<Self::Response, Error> {
@@ -132,7 +133,7 @@ impl PageRequest for pb::HistoryRequest {
     type Response = pb::HistoryResponse;
 
     fn scope(&self) -> Scope {
-        Scope { is_prefix: false, ..Scope::of_prefix(&self.key, self.serializable, Length::Medium) }
+        Scope { is_prefix: false, ..Scope::of_prefix(&self.key, self.serializable, Length::Scan) }
     }
 
     fn read(&self, (state, header, is_wanted): Source<'_>) -> Result<Self::Response, Error> {

@@ -233,8 +233,9 @@ impl Shared {
         authorize(&published, actor, Action::Read(Span::new(&range.key, &range.range_end)))?;
         let (header, swept) = (self.header_of(&published), published.view.swept_bytes());
         let (length, _) = reads::estimate(&published.view, &Read::Range(range.clone()));
-        let pages =
-            move |_: &dyn Fn() -> bool| RangePages::new(header, published.view.clone(), range);
+        let pages = move |is_wanted: &dyn Fn() -> bool| {
+            RangePages::new(header, published.view.clone(), range, is_wanted)
+        };
         Ok((responses.budget.on_reader(length, pages).await?, swept, piece_bytes))
     }
 

@@ -202,13 +202,14 @@ impl Shared {
         let header = self.header_of(&published);
         // Only an administrator's list is authorized without a look at each leased key.
         let is_admin = authorize(&published, &actor, Action::Administer).is_ok();
-        let encode = move |_: &dyn Fn() -> bool| {
+        let encode = move |is_wanted: &dyn Fn() -> bool| {
             authorize(&published, &actor, Action::ListLeases)?;
             let mut response = LongMessage::new(charge);
             response.add(&pb::LeaseLeasesResponse { header: Some(header), leases: Vec::new() });
             let mut leases =
                 published.view.leases().map(|lease| pb::LeaseStatus { id: lease.id.0 });
             loop {
+                super::reads::check_wanted(is_wanted)?;
                 let part: Vec<_> = leases.by_ref().take(LIST_PART).collect();
                 if part.is_empty() {
                     return Ok(response.finish());

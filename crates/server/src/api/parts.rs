@@ -143,7 +143,7 @@ impl Layout<'_> {
             LazyKeys::Unread(unread) => *unread,
         };
         let (is_first, max) = (self.held_keys == 0, HELD_KEYS_MIN.max(2 * view.keys()));
-        let pages = RangePages::new(header, view, range)?;
+        let pages = RangePages::new(header, view, range, self.is_wanted)?;
         self.held_keys += pages.held().0 as u64;
         if !is_first && self.held_keys > max {
             return Err(status::too_many_sorted_keys(max));
@@ -243,7 +243,7 @@ mod tests {
     #[test]
     fn many_sorted_ranges_are_refused_before_they_exhaust_memory() {
         let sorted = Op::Range(Range { sort_order: SortOrder::Descend, ..all() });
-        let lazy = store(3000).view().lazy_txn(&txn(vec![sorted; 100])).unwrap();
+        let lazy = store(3000).view().lazy_txn(&txn(vec![sorted; 100]), &|| true).unwrap();
         let refusal = measure(pb::ResponseHeader::default(), lazy, &|| true).err().unwrap();
         assert!(refusal.message().contains("sorted or filtered"), "{refusal}");
     }

@@ -6,7 +6,7 @@
 use super::access::authorize;
 use super::parts::{self, Measured};
 use super::range_pages::page_keys;
-use super::reads::Read;
+use super::reads::{Read, estimate};
 use super::values::read_for;
 use crate::base::limits::HELD_KEYS_MIN;
 use crate::base::workers::Length;
@@ -15,7 +15,7 @@ use crate::rpc::call::{Call, Responses, status};
 use proto::etcdserverpb as pb;
 use replica::Actor;
 use std::sync::Arc;
-use store::{HasValues, LazyKeys, LazyOutcome, Op, Revision, Txn, View};
+use store::{HasValues, IsWanted, LazyKeys, LazyOutcome, Op, Revision, Txn, View};
 use tonic::Status;
 use watchers::{Piece, Pieces};
 
@@ -34,7 +34,7 @@ impl Shared {
             Read::Txn(txn) => txn_selection_bytes(view, txn),
         };
         // The view is taken only when a thread is free, so that a queued read retains no memory.
-        let outcome = move |service: &Shared| {
+        let outcome = move |service: &Shared, is_wanted: IsWanted<'_>| {
             let published = service.published.load_full();
             authorize(&published, &actor, read.action())?;
             let view = &published.view;
@@ -43,7 +43,9 @@ impl Shared {
                     let keys = LazyKeys::Unread(Box::new((view.clone(), range)));
                     LazyOutcome::Range(view.revision(), keys)
                 }
-                Read::Txn(txn) => view.lazy_txn(&txn).map_err(|it| status::refused(&it))?,
+                Read::Txn(txn) => {
+                    view.lazy_txn(&txn, is_wanted).map_err(|it| status::refused(&it))?
+                }
             };
             Ok((service.header_of(&published), outcome))
         };
@@ -59,10 +61,9 @@ impl Shared {
         outcome: LazyOutcome,
         revision: Revision,
     ) {
-        let sorted_bytes = unread_selection_bytes(&outcome);
-        let length = if sorted_bytes.is_some() { Length::Long } else { Length::Medium };
-        let sorted_bytes = sorted_bytes.unwrap_or(0);
-        let outcome = move |service: &Shared| Ok((service.header(revision), outcome));
+        let (length, sorted_bytes) = unread_cost(&outcome);
+        let outcome =
+            move |service: &Shared, _: IsWanted<'_>| Ok((service.header(revision), outcome));
         call.answer_piecewise(|it| {
             Arc::clone(self).send_outcome(outcome, (length, sorted_bytes), it)
         });
@@ -71,7 +72,7 @@ impl Shared {
     /// Sends an outcome as one message. Sorting its ranges takes `sorted_bytes` of memory.
     async fn send_outcome(
         self: Arc<Self>,
-        outcome: impl FnOnce(&Shared) -> Result<(pb::ResponseHeader, LazyOutcome), Status>
+        outcome: impl FnOnce(&Shared, IsWanted<'_>) -> Result<(pb::ResponseHeader, LazyOutcome), Status>
         + Send
         + 'static,
         (length, sorted_bytes): (Length, usize),
@@ -81,10 +82,13 @@ impl Shared {
         let keys_max = HELD_KEYS_MIN.max(3 * self.published.load().view.keys()) as usize;
         let piece_bytes =
             responses.hold_result(sorted_bytes.min(keys_max * store::SORTED_KEY_BYTES)).await;
+        // Measuring asks the peers for lost values.
+        let has_lost = !self.published.load().view.cache().lost().is_empty();
+        let length = if has_lost { length.max(Length::Scan) } else { length };
         let service = Arc::clone(&self);
         let measure = move |is_wanted: &dyn Fn() -> bool| {
             let swept = service.published.load().view.swept_bytes();
-            let (header, outcome) = outcome(&service)?;
+            let (header, outcome) = outcome(&service, is_wanted)?;
             Ok::<_, Status>((swept, parts::measure(header, outcome, is_wanted)?))
         };
         let (swept, measured) = responses.budget.on_reader(length, measure).await?;
@@ -128,17 +132,22 @@ fn txn_selection_bytes(view: &View, txn: &Txn) -> usize {
     txn.success.iter().map(of_op).sum::<usize>().max(txn.failure.iter().map(of_op).sum())
 }
 
-/// Returns the memory for sorting the unread ranges of an outcome; `None` if all were read.
-fn unread_selection_bytes(outcome: &LazyOutcome) -> Option<usize> {
+/// Returns the length of reading the unread ranges of an outcome, and the memory for sorting them.
+fn unread_cost(outcome: &LazyOutcome) -> (Length, usize) {
+    const NONE: (Length, usize) = (Length::Medium, 0);
     match outcome {
         LazyOutcome::Txn(_, all) => {
-            all.iter().filter_map(unread_selection_bytes).reduce(|a, b| a + b)
+            all.iter().map(unread_cost).fold(NONE, |a, b| (a.0.max(b.0), a.1 + b.1))
         }
         LazyOutcome::Range(_, keys)
         | LazyOutcome::Put(_, keys)
         | LazyOutcome::DeleteRange(_, _, keys) => match keys {
-            LazyKeys::Unread(unread) => Some(unread.0.selection_bytes(&unread.1)),
-            LazyKeys::Read(_) => None,
+            LazyKeys::Unread(unread) => {
+                let (view, range) = &**unread;
+                let (length, _) = estimate(view, &Read::Range(range.clone()));
+                (length.max(Length::Long), view.selection_bytes(range))
+            }
+            LazyKeys::Read(_) => NONE,
         },
     }
 }

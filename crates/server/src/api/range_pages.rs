@@ -7,7 +7,8 @@ use prost::Message as _;
 use proto::etcdserverpb as pb;
 use std::sync::Arc;
 use store::{
-    Address, HasValues, KeyValue, Range, RangeResult, Selection, SortOrder, SortTarget, Value, View,
+    Address, HasValues, IsWanted, KeyValue, Range, RangeResult, Selection, SortOrder, SortTarget,
+    Value, View,
 };
 use tonic::Status;
 
@@ -75,14 +76,16 @@ impl RangePages {
     /// Begins to read. The keys of a sorted or filtered range are selected here.
     ///
     /// # Errors
-    /// When the range cannot be read.
+    /// When the range cannot be read, or its client has left.
     pub(super) fn new(
         header: pb::ResponseHeader,
         view: View,
         range: Range,
+        is_wanted: IsWanted<'_>,
     ) -> Result<RangePages, Status> {
         let (limit, more, count, selected) = if range.is_selective() {
-            let selection = view.select(&range).map_err(|refusal| status::refused(&refusal))?;
+            let selection =
+                view.select(&range, is_wanted).map_err(|refusal| status::refused(&refusal))?;
             let Selection { versions, more, count } = selection;
             (versions.len() as i64, more, count, Some(Arc::new(versions)))
         } else {
@@ -222,7 +225,8 @@ mod tests {
                 [(RANGE_PAGE_KEYS, usize::MAX), (10, 100), (7, 1), (usize::MAX, 5000)]
             {
                 let header = pb::ResponseHeader { revision: 9, ..Default::default() };
-                let mut pages = RangePages::new(header, view.clone(), range.clone()).unwrap();
+                let mut pages =
+                    RangePages::new(header, view.clone(), range.clone(), &|| true).unwrap();
                 let parts: Vec<_> = std::iter::from_fn(|| pages.next(keys_max, bytes_max))
                     .map(Page::into_response)
                     .collect();

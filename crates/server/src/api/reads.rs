@@ -40,6 +40,19 @@ impl Read {
         }
     }
 
+    /// Returns the least length of a read that touches so many keys, given the values that it
+    /// compares or sorts. Any of them may be on the disk.
+    fn value_length(&self, keys: u64) -> Length {
+        let of_many =
+            if keys <= SHORT_READ_KEYS_MAX as u64 { Length::Scan } else { Length::Search };
+        match self {
+            Read::Range(range) if range.sorts_values() => of_many,
+            Read::Txn(txn) if compares_values(txn) => of_many,
+            Read::Txn(txn) if has_value_compare(txn, |_| true) => Length::Scan,
+            Read::Range(_) | Read::Txn(_) => Length::Medium,
+        }
+    }
+
     pub(super) fn first_key(&self) -> &[u8] {
         match self {
             Read::Range(range) => &range.key,
@@ -81,7 +94,8 @@ impl Shared {
         };
         match short {
             Some(Ok(found)) if call.prefers_pieces(found.payload_bytes()) => {
-                self.read_piecewise(call, actor, read, Length::Medium);
+                let length = read.value_length(0);
+                self.read_piecewise(call, actor, read, length);
             }
             Some(Ok(Found::Range(found))) => {
                 with_values(call, found, move |call, found| {
@@ -96,7 +110,8 @@ impl Shared {
             Some(Err(refusal)) => call.refuse(&status::refused(&refusal)),
             None => match (estimate(view, &read), read) {
                 ((length, bytes), Read::Range(range))
-                    if !call.prefers_pieces(bytes)
+                    if length <= Length::Long
+                        && !call.prefers_pieces(bytes)
                         && view.selection_bytes(&range) <= INLINE_ANSWER_BYTES_MAX =>
                 {
                     self.read_whole(call, actor, range, (length, bytes));
@@ -121,8 +136,12 @@ impl Shared {
             // Taken only now, so that a queued read retains no compacted data.
             let published = service.published.load_full();
             authorize(&published, &reader, Action::Read(Span::new(&range.key, &range.range_end)))?;
-            let pages =
-                RangePages::new(service.header_of(&published), published.view.clone(), range)?;
+            let pages = RangePages::new(
+                service.header_of(&published),
+                published.view.clone(),
+                range,
+                is_wanted,
+            )?;
             let fits = |len| len <= MEDIUM_ANSWER_BYTES_MAX && budget.fits(Resource::Responses, 0);
             encode_whole(pages, charge, &fits, is_wanted)
         };
@@ -155,26 +174,20 @@ pub(super) fn estimate(view: &View, read: &Read) -> (Length, usize) {
         Read::Range(range) => view.cost(range),
         Read::Txn(txn) => view.txn_cost(txn),
     };
-    let compares = match read {
-        Read::Range(range) => range.sorts_values(),
-        Read::Txn(txn) => compares_values(txn),
-    };
-    let is_medium =
-        keys <= MEDIUM_READ_KEYS_MAX && bytes <= MEDIUM_ANSWER_BYTES_MAX as u64 && !compares;
+    let is_medium = keys <= MEDIUM_READ_KEYS_MAX && bytes <= MEDIUM_ANSWER_BYTES_MAX as u64;
     let length = if is_medium { Length::Medium } else { Length::Long };
-    (length, usize::try_from(bytes).unwrap_or(usize::MAX))
+    (length.max(read.value_length(keys)), usize::try_from(bytes).unwrap_or(usize::MAX))
 }
 
 /// Returns whether a transaction compares the bytes of many values, which may be a megabyte each.
 fn compares_values(txn: &Txn) -> bool {
-    let compares =
-        |compare: &Compare| compare.target == CompareTarget::Value && !compare.range_end.is_empty();
-    txn.compare.iter().any(compares)
-        || txn.success.iter().chain(&txn.failure).any(|op| match op {
-            Op::Range(range) => range.sorts_values(),
-            Op::Txn(txn) => compares_values(txn),
-            Op::Put(_) | Op::DeleteRange(_) | Op::Empty => false,
-        })
+    txn.sorts_values() || has_value_compare(txn, |compare| !compare.range_end.is_empty())
+}
+
+fn has_value_compare(txn: &Txn, counts: fn(&Compare) -> bool) -> bool {
+    let mut ops = txn.success.iter().chain(&txn.failure);
+    txn.compare.iter().any(|compare| compare.target == CompareTarget::Value && counts(compare))
+        || ops.any(|op| matches!(op, Op::Txn(txn) if has_value_compare(txn, counts)))
 }
 
 /// Returns whether a transaction is answered from the published state, instead of through the log.
@@ -299,7 +312,7 @@ mod tests {
                 if let Some(tried) = tried {
                     assert_eq!(tried, whole, "{range:?} of {keys}");
                 }
-                let long = RangePages::new(header, view.clone(), range.clone())
+                let long = RangePages::new(header, view.clone(), range.clone(), &|| true)
                     .and_then(|pages| encode_whole(pages, charge(), &|_| true, &|| true));
                 let Ok(whole) = whole else {
                     assert!(long.is_err());
@@ -315,7 +328,7 @@ mod tests {
 
     /// Three hundred values of a megabyte, alike but for their ends, are sorted in half a second.
     #[test]
-    fn what_compares_values_is_long_however_few_keys_there_are() {
+    fn compares_of_values_run_on_disk_threads_however_few_keys_there_are() {
         let view = view(10);
         let sort_target = SortTarget::Value;
         let sorted = Range { sort_target, ..ranges()[0].clone() };
@@ -326,9 +339,10 @@ mod tests {
         let nested = Op::Txn(of(vec![all.clone()], vec![]));
         for long in [of(vec![all.clone()], vec![]), of(vec![], vec![nested])] {
             assert!(!is_short_txn(&view, &long));
-            assert_eq!(estimate(&view, &Read::Txn(long)).0, Length::Long);
+            assert_eq!(estimate(&view, &Read::Txn(long)).0, Length::Scan);
         }
         let one = Compare { range_end: Bytes::new(), ..all };
+        assert_eq!(estimate(&view, &Read::Txn(of(vec![one.clone()], vec![]))).0, Length::Scan);
         assert!(is_short_txn(&view, &of(vec![one], vec![Op::Range(ranges()[0].clone())])));
     }
 

@@ -59,11 +59,12 @@ impl Shared {
         }
         let (service, start) = (Arc::clone(self), Instant::now());
         // The view is taken only when a thread is free, so that a queued call retains no memory.
-        let measure = move |_: &dyn Fn() -> bool| {
+        let measure = move |is_wanted: &dyn Fn() -> bool| {
             let published = service.published.load_full();
             authorize(&published, &actor, Action::Administer)?;
             let view = &published.view;
-            let encoder = Box::new(Encoder::new(view, &published.cluster.auth));
+            let encoder = Encoder::while_wanted(view, &published.cluster.auth, is_wanted);
+            let encoder = Box::new(encoder.ok_or_else(status::deadline)?);
             Ok::<_, Status>((encoder, view.revision().0, view.swept_bytes()))
         };
         let (encoder, revision, swept) = responses.budget.on_reader(Length::Long, measure).await?;

@@ -473,9 +473,9 @@ pub const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 pub const VALUE_FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time between two searches for the values that no member had.
 pub const LOST_VALUES_INTERVAL: Duration = Duration::from_secs(30);
-/// Threads that read values for requests that name their keys, and for all others. A disk serves
-/// about so many reads at once.
-pub const VALUE_THREADS: [usize; 2] = [12, 4];
+/// Threads that read values for requests that name their keys, for scans, and for searches. A disk
+/// serves about so many reads at once.
+pub const VALUE_THREADS: [usize; 3] = [12, 4, 2];
 /// The default quota is the size of the volume divided by this, because files, two checkpoints and
 /// the log take up to two and a half times the store's size.
 pub const VOLUME_QUOTA_PART: u64 = 3;

@@ -8,13 +8,17 @@ use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
-/// The expected duration of work.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The expected duration of work, ascending. It decides which threads do the work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Length {
     /// At most 20 ms or so.
     Medium,
-    /// Any time.
+    /// A pass over any part of the memory.
     Long,
+    /// Also waits for the disk or for peers, for a bounded number of values.
+    Scan,
+    /// May read every value on the disk.
+    Search,
 }
 
 type Work = Box<dyn FnOnce() + Send>;
@@ -116,7 +120,7 @@ impl Workers {
             }
         };
         let mut state = self.queue.lock();
-        let waiting = if length == Length::Long { &mut state.long } else { &mut state.medium };
+        let waiting = if length >= Length::Long { &mut state.long } else { &mut state.medium };
         waiting.push(holder, Box::new(work));
         let refused = (waiting.len() > waiting_max).then(|| waiting.pop_largest());
         drop((state, refused));

@@ -259,8 +259,11 @@ fn run(program: &[Step], cost_limits: CostLimits) {
             Step::ReadTxn(txn) => {
                 let expected = stores.model.txn(txn);
                 assert_eq!(stores.swept.view().txn(txn), expected, "{txn:?}");
-                let lazy =
-                    stores.swept.view().lazy_txn(txn).map(|it| LazyOutcome::evaluate(it).unwrap());
+                let lazy = stores
+                    .swept
+                    .view()
+                    .lazy_txn(txn, &|| true)
+                    .map(|it| LazyOutcome::evaluate(it).unwrap());
                 assert_eq!(lazy, expected.clone().map(Outcome::Txn), "{txn:?}");
                 let applied = stores.apply(&Command::Txn(txn.clone()));
                 if !applied.as_ref().is_err_and(is_for_cost) {

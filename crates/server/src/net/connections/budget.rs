@@ -31,9 +31,9 @@ pub struct SharedResources {
     pub shares: Arc<Shares>,
     /// Threads for long reads and long answers.
     pub readers: Workers,
-    /// Threads that read values for requests that name their keys, and for scans. They start at the
-    /// first such read, which a store that fits into memory seldom needs.
-    value_readers: [OnceLock<io::Result<Workers>>; 2],
+    /// Threads that read values for requests that name their keys, for scans, and for searches.
+    /// They start at the first such read, which a store that fits into memory seldom needs.
+    value_readers: [OnceLock<io::Result<Workers>>; 3],
     /// A permit for each snapshot that is being sent.
     pub snapshots: Semaphore,
     /// Permits for the keys that costly writes visit: [`COSTLY_WRITE_KEYS_MAX`].
@@ -60,8 +60,21 @@ impl SharedResources {
 
     /// Returns the threads that may wait for the disk for this purpose.
     pub fn value_readers(&self, purpose: Purpose) -> &Workers {
-        let nth = usize::from(purpose != Purpose::Get);
-        let start = || Workers::for_disk(["value", "scan"][nth], VALUE_THREADS[nth]);
+        self.nth_value_readers(usize::from(purpose != Purpose::Get))
+    }
+
+    /// Returns the threads for work of this length. Searches have their own, because every list,
+    /// watcher and snapshot needs the others.
+    pub fn readers_for(&self, length: Length) -> &Workers {
+        match length {
+            Length::Medium | Length::Long => &self.readers,
+            Length::Scan => self.nth_value_readers(1),
+            Length::Search => self.nth_value_readers(2),
+        }
+    }
+
+    fn nth_value_readers(&self, nth: usize) -> &Workers {
+        let start = || Workers::for_disk(["value", "scan", "search"][nth], VALUE_THREADS[nth]);
         self.value_readers[nth].get_or_init(start).as_ref().unwrap_or(&self.readers)
     }
 }
@@ -145,13 +158,13 @@ impl ConnectionBudget {
         if self.fits(resource, ANSWER_PIECE_BYTES) { ANSWER_PIECE_BYTES } else { SMALL_PIECE_BYTES }
     }
 
-    /// Runs `work` on a reader thread, at this connection's turn; see [`Workers::run`].
+    /// Runs `work` on a thread for its length, at this connection's turn; see [`Workers::run`].
     pub fn on_reader<T: Send + 'static, W: FnOnce(&dyn Fn() -> bool) -> T + Send + 'static>(
         &self,
         length: Length,
         work: W,
     ) -> impl Future<Output = T> + Send + Unpin + use<T, W> {
-        self.shared.readers.run(self.account.holder(), length, work)
+        self.shared.readers_for(length).run(self.account.holder(), length, work)
     }
 
     /// Does the same on a thread that may wait for the disk.
