@@ -14,8 +14,8 @@ use store::{Export, IsWanted, Unreadable, View};
 
 const PAGE_BYTES: usize = 4096;
 
-/// Produces the bytes of a snapshot. It retains the history of its view, and besides that a few
-/// pages and 16 bytes for each lease and compacted block.
+/// Produces the bytes of a snapshot. It retains the history that is not yet encoded, a few
+/// pages, and 16 bytes for each lease and compacted block.
 pub struct Encoder {
     records: Records,
     layout: Layout,

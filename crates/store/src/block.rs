@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hash64::Hasher;
-use values::{BlockValues, Cache, Value, ValueRef};
+use values::{BlockValues, Cache, Retained, Value, ValueRef};
 
 use crate::record::{self, Address, NewRecord};
 
@@ -89,6 +89,8 @@ pub(crate) struct Head {
     /// Hash of all records that the block was made with.
     digest: u64,
     checksum: Checksum,
+    /// Shared by all copies of the head that share `bytes`.
+    retained: Arc<Retained>,
     pub(crate) values: Option<Arc<BlockValues>>,
 }
 
@@ -288,8 +290,17 @@ impl Tail {
             std::mem::take(&mut self.separate);
         let values =
             (separate != 0).then(|| BlockValues::unwritten(cache, separate, values, superseded));
-        let mut head =
-            Head { bytes, records, held, reachable, deletions, digest, checksum, values };
+        let mut head = Head {
+            bytes,
+            records,
+            held,
+            reachable,
+            deletions,
+            digest,
+            checksum,
+            retained: Arc::default(),
+            values,
+        };
         if is_intact {
             head.checksum = Checksum::of(&head, digest);
         }
@@ -390,6 +401,13 @@ impl Block {
         self.head_mut().reachable &= !bit(at.index());
     }
 
+    /// Counts the block's memory as retained until no view has it. Returns its bytes.
+    pub(crate) fn release(&self, cache: &Cache) -> u64 {
+        let bytes = (self.len() + size_of::<Head>()) as u64;
+        cache.retention.count(&self.head().retained, bytes);
+        bytes
+    }
+
     /// Returns whether no record is left.
     pub(crate) fn is_empty(&self) -> bool {
         self.head().held == 0
@@ -413,6 +431,7 @@ impl Block {
         let head = Head {
             bytes: bytes.into(),
             held: head.held & !gone,
+            retained: Arc::default(),
             values: head.values.clone(),
             ..*head
         };

@@ -31,7 +31,7 @@ pub struct Version<'a> {
 /// A cursor over the older versions that keys had at the compacted revision, followed by all
 /// changes from that revision on. The sequence does not depend on how far the store was swept.
 ///
-/// It retains the view's history, but not its index. A clone is O(1).
+/// It retains the part of the view's history that it has not passed, and no index. A clone is O(1).
 #[derive(Clone, Debug)]
 pub struct Export {
     history: History,
@@ -100,6 +100,7 @@ impl Export {
     pub fn next_version(&mut self) -> Result<Option<Version<'_>>, Unreadable> {
         let Some(at) = self.next_address() else { return Ok(None) };
         if self.zeros.is_none() && self.read_ahead.as_ref().is_none_or(|it| it.0 != at.block()) {
+            self.history.drop_before(at);
             self.read_ahead = Some((at.block(), self.read_block_from(at)?.into_iter()));
         }
         let record = self.history.get(at).expect("changes and reachable records are held");

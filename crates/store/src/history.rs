@@ -46,7 +46,7 @@ pub(crate) struct History {
     reachable: Sizes,
     /// Number of all tombstones ever pushed.
     deletions: u64,
-    /// Bytes of keys and values that were discarded from full blocks, and that no file has.
+    /// Bytes of the blocks that were repacked or removed, and of discarded values that no file has.
     discarded_bytes: u64,
     /// Bytes of the separate values of all blocks that were filled since the history was loaded.
     sealed_value_bytes: u64,
@@ -382,8 +382,9 @@ impl History {
         let mut block = block.clone();
         block.discard(at);
         let separate = block.values().filter(|_| sizes.separate > 0);
-        let is_in_memory = separate.is_none_or(|values| values.forget(at.index()));
-        self.discarded_bytes += if is_in_memory { sizes.bytes } else { sizes.key_bytes };
+        if separate.is_some_and(|values| values.forget(at.index())) {
+            self.charge_readers(at, sizes.separate_bytes);
+        }
         self.reachable.subtract(sizes);
         size_of::<Block>() + self.set(at.block(), Some(block)) + self.repack(at)
     }
@@ -394,10 +395,26 @@ impl History {
         let passed = !self.first.changes_in(at.block());
         let Some(block) = self.block(at) else { return 0 };
         let Some(smaller) = block.without(!block.reachable() & passed) else { return 0 };
+        let len = block.len();
+        self.charge_readers(at, block.release(&self.cache));
         if smaller.is_empty() {
             return self.set(at.block(), None);
         }
-        block.len() + smaller.len() + self.set(at.block(), Some(smaller))
+        len + smaller.len() + self.set(at.block(), Some(smaller))
+    }
+
+    /// Notes that only older views still need so many bytes of a record's block.
+    fn charge_readers(&mut self, at: Address, bytes: u64) {
+        self.discarded_bytes += bytes;
+        self.cache.retention.charge(at.block(), bytes);
+    }
+
+    /// Drops the blocks before that of a record, from the copy of a reader that has passed them.
+    pub(crate) fn drop_before(&mut self, at: Address) {
+        let numbers = self.blocks().map(|(number, _)| number);
+        for number in numbers.take_while(|number| *number < at.block()).collect::<Vec<_>>() {
+            self.set(number, None);
+        }
     }
 
     /// Returns the number of records that the block of this address was made with, or that the tail has.

@@ -115,7 +115,7 @@ pub use selection::{SORTED_KEY_BYTES, Selection};
 pub use separate::{Moves, ValueSection, Warming, block_of, stored_versions};
 pub use span::Span;
 pub use values::{
-    Cache, HasValues, LocalCopies, PeerValues, Peers, Purpose, ReadError, Scratch, Stub,
+    Cache, HasValues, Hold, LocalCopies, PeerValues, Peers, Purpose, ReadError, Scratch, Stub,
     Unreadable, Usage, Value, ValueFile, ValueRef,
 };
 pub use view::{IsWanted, Tally, View};

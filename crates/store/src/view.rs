@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use values::{Cache, ReadError, Unreadable};
+use values::{Cache, Hold, ReadError, Unreadable};
 
 use crate::command::{
     Compare, CompareResult, CompareTarget, KeyValue, LeaseId, Limits, Op, Operand, Range, Refusal,
@@ -178,6 +178,11 @@ impl View {
     /// the difference in memory.
     pub fn swept_bytes(&self) -> u64 {
         self.history.discarded_bytes()
+    }
+
+    /// Charges a reader for the memory that later sweeps release from this view.
+    pub fn charge_to(&self, hold: &Hold) {
+        self.cache().retention.register(hold, self.history.end().block());
     }
 
     /// Returns a lease, if it exists.

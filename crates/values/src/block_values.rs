@@ -6,6 +6,7 @@
 
 use crate::cache::{Cache, Queue};
 use crate::lock;
+use crate::retention::Retained;
 use crate::value::Value;
 use bytes::Bytes;
 use std::ops::Range;
@@ -71,6 +72,9 @@ struct Slots {
     superseded: u64,
     /// Counted in the cache's bytes of history.
     counted: u64,
+    /// Swept before any file had them, so that they stay for old views.
+    swept: u64,
+    retained: Retained,
     /// Whether the block is in each [`Queue`].
     is_queued: [bool; 2],
 }
@@ -200,6 +204,9 @@ impl BlockValues {
         let (block, mut slots) = self.lock_holder(index);
         if block.place.is_some() {
             block.remove(&mut slots, bit(index));
+        } else {
+            slots.swept |= bit(index);
+            block.cache.retention.count(&slots.retained, block.bytes_of(slots.swept));
         }
         block.place.is_none()
     }

@@ -6,6 +6,7 @@
 use crate::block_values::BlockValues;
 use crate::copies::{LocalCopies, Peers};
 use crate::lock;
+use crate::retention::Retention;
 use crate::scratch::Scratch;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -23,6 +24,8 @@ pub(crate) const HISTORY_BYTES_MAX: u64 = if cfg!(test) { 3000 } else { 128 << 2
 
 /// The state that all separate values of a member share. The default is unbounded.
 pub struct Cache {
+    /// The memory that only old views keep. Cached values give way to it.
+    pub retention: Retention,
     /// The bound of `unwritten` and `cached` together. All three count bytes of memory.
     capacity: AtomicU64,
     unwritten: AtomicU64,
@@ -224,7 +227,7 @@ impl Cache {
     }
 
     fn used(&self) -> u64 {
-        self.unwritten.load(Relaxed) + self.cached.load(Relaxed)
+        self.unwritten.load(Relaxed) + self.cached.load(Relaxed) + self.retention.bytes()
     }
 }
 
@@ -234,6 +237,7 @@ impl Default for Cache {
         let (queues, peers, corrupt, lost, local_copies, has_released_file, scratch, unspilled) =
             Default::default();
         Cache {
+            retention: Retention::default(),
             capacity: u64::MAX.into(),
             unwritten,
             cached,

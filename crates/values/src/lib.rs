@@ -20,6 +20,7 @@ mod block_values;
 mod cache;
 mod copies;
 mod reading;
+mod retention;
 mod scratch;
 #[cfg(test)]
 mod tests;
@@ -29,6 +30,7 @@ pub use block_values::{BlockValues, Layout, Place, ValueFile};
 pub use cache::{Cache, Usage};
 pub use copies::{LocalCopies, PeerValues, Peers};
 pub use reading::{Purpose, ReadError, Unreadable, read};
+pub use retention::{Hold, Retained, Retention};
 pub use scratch::Scratch;
 pub use value::{HasValues, Stub, Value, ValueRef};
 

@@ -2,6 +2,7 @@
 
 mod commands;
 mod corruption;
+mod held_views;
 mod long_reads;
 
 use std::path::PathBuf;

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use replica::{Action, Actor, Ailment, Input, Reply, RequestKind};
 use std::sync::Arc;
-use store::{Command, Outcome, Range, Refusal, Span, Txn};
+use store::{Command, Hold, Outcome, Range, Refusal, Span, Txn};
 use tonic::Status;
 
 /// The RPCs of `etcdserverpb.KV`.
@@ -181,7 +181,7 @@ impl Shared {
         mut responses: Responses,
     ) -> Result<(), Status> {
         let message = requests.only().await?;
-        let (mut pages, swept, piece_bytes) =
+        let (mut pages, hold, piece_bytes) =
             self.streamed_range(&actor, message, &mut responses).await?;
         let mut keys_max = RANGE_STREAM_FIRST_KEYS;
         let part_bytes = RANGE_STREAM_PART_BYTES / ANSWER_PIECE_BYTES * piece_bytes;
@@ -198,16 +198,16 @@ impl Shared {
                 keys_max = page_keys(2 * piece_bytes);
             }
         };
-        self.while_affordable(swept, sent).await
+        self.while_affordable(&hold, sent).await
     }
 
-    /// Returns the pages of a range, the swept bytes of their view, and the size of their pieces.
+    /// Returns the pages of a range, the account of their view, and the size of their pieces.
     async fn streamed_range(
         &self,
         actor: &Actor,
         message: Bytes,
         responses: &mut Responses,
-    ) -> Result<(RangePages, u64, usize), Status> {
+    ) -> Result<(RangePages, Hold, usize), Status> {
         let request: pb::RangeRequest = decode(message.clone())?;
         let ascending = matches!((request.sort_order, request.sort_target), (0, _) | (1, 0));
         let filtered = request.min_mod_revision != 0
@@ -231,12 +231,14 @@ impl Shared {
         let piece_bytes = responses.hold_result(sorted_bytes).await;
         let published = self.published.load_full();
         authorize(&published, actor, Action::Read(Span::new(&range.key, &range.range_end)))?;
-        let (header, swept) = (self.header_of(&published), published.view.swept_bytes());
+        let (header, hold) = (self.header_of(&published), Hold::default());
+        published.view.charge_to(&hold);
         let (length, _) = reads::estimate(&published.view, &Read::Range(range.clone()));
         let pages = move |is_wanted: &dyn Fn() -> bool| {
             RangePages::new(header, published.view.clone(), range, is_wanted)
         };
-        Ok((responses.budget.on_reader(length, pages).await?, swept, piece_bytes))
+        let pages = self.while_affordable(&hold, responses.budget.on_reader(length, pages)).await?;
+        Ok((pages, hold, piece_bytes))
     }
 
     /// Reads at once, or after the published state holds every write that was acknowledged before

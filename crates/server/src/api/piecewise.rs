@@ -15,7 +15,7 @@ use crate::rpc::call::{Call, Responses, status};
 use proto::etcdserverpb as pb;
 use replica::Actor;
 use std::sync::Arc;
-use store::{HasValues, IsWanted, LazyKeys, LazyOutcome, Op, Revision, Txn, View};
+use store::{HasValues, Hold, IsWanted, LazyKeys, LazyOutcome, Op, Revision, Txn, View};
 use tonic::Status;
 use watchers::{Piece, Pieces};
 
@@ -33,11 +33,14 @@ impl Shared {
             Read::Range(range) => view.selection_bytes(range),
             Read::Txn(txn) => txn_selection_bytes(view, txn),
         };
+        let hold = Hold::default();
+        let account = hold.clone();
         // The view is taken only when a thread is free, so that a queued read retains no memory.
         let outcome = move |service: &Shared, is_wanted: IsWanted<'_>| {
             let published = service.published.load_full();
             authorize(&published, &actor, read.action())?;
             let view = &published.view;
+            view.charge_to(&account);
             let outcome = match read {
                 Read::Range(range) => {
                     let keys = LazyKeys::Unread(Box::new((view.clone(), range)));
@@ -50,7 +53,7 @@ impl Shared {
             Ok((service.header_of(&published), outcome))
         };
         call.answer_piecewise(|it| {
-            Arc::clone(self).send_outcome(outcome, (length, sorted_bytes), it)
+            Arc::clone(self).send_outcome(outcome, hold, (length, sorted_bytes), it)
         });
     }
 
@@ -62,10 +65,13 @@ impl Shared {
         revision: Revision,
     ) {
         let (length, sorted_bytes) = unread_cost(&outcome);
+        // The views of the outcome are no newer than the published one.
+        let hold = Hold::default();
+        self.published.load().view.charge_to(&hold);
         let outcome =
             move |service: &Shared, _: IsWanted<'_>| Ok((service.header(revision), outcome));
         call.answer_piecewise(|it| {
-            Arc::clone(self).send_outcome(outcome, (length, sorted_bytes), it)
+            Arc::clone(self).send_outcome(outcome, hold, (length, sorted_bytes), it)
         });
     }
 
@@ -75,6 +81,7 @@ impl Shared {
         outcome: impl FnOnce(&Shared, IsWanted<'_>) -> Result<(pb::ResponseHeader, LazyOutcome), Status>
         + Send
         + 'static,
+        hold: Hold,
         (length, sorted_bytes): (Length, usize),
         mut responses: Responses,
     ) -> Result<(), Status> {
@@ -86,26 +93,25 @@ impl Shared {
         let has_lost = !self.published.load().view.cache().lost().is_empty();
         let length = if has_lost { length.max(Length::Scan) } else { length };
         let service = Arc::clone(&self);
-        let measure = move |is_wanted: &dyn Fn() -> bool| {
-            let swept = service.published.load().view.swept_bytes();
+        let measure = move |is_wanted: IsWanted<'_>| {
             let (header, outcome) = outcome(&service, is_wanted)?;
-            Ok::<_, Status>((swept, parts::measure(header, outcome, is_wanted)?))
+            parts::measure(header, outcome, is_wanted)
         };
-        let (swept, measured) = responses.budget.on_reader(length, measure).await?;
+        let measured = responses.budget.on_reader(length, measure);
+        let measured = self.while_affordable(&hold, measured).await?;
         responses.set_result(measured.held_bytes, piece_bytes);
-        self.while_affordable(swept, send(measured, piece_bytes, &mut responses)).await
+        self.while_affordable(&hold, send(measured, piece_bytes, &mut responses)).await
     }
 
-    /// Runs a call that holds a view with so many [swept bytes](store::View::swept_bytes), until
-    /// compactions have made that view too expensive. A slow client would otherwise keep any amount
-    /// of old data in memory.
-    pub(super) async fn while_affordable(
+    /// Runs a call whose view is [charged](View::charge_to) to `hold`, until compactions have made
+    /// that view too expensive. A slow call would otherwise keep any amount of old data in memory.
+    pub(super) async fn while_affordable<T>(
         &self,
-        swept: u64,
-        call: impl Future<Output = Result<(), Status>>,
-    ) -> Result<(), Status> {
+        hold: &Hold,
+        call: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
         let is_too_expensive =
-            || !self.setup.memory().affords_view(swept, &self.published.load().view);
+            || !self.setup.memory().affords_view(hold, &self.published.load().view);
         let exceeded = async {
             loop {
                 let changed = self.memory_changed.notified();

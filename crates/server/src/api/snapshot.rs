@@ -15,7 +15,7 @@ use replica::{Action, Actor};
 use snapshot::Encoder;
 use std::sync::Arc;
 use std::time::Instant;
-use store::Purpose;
+use store::{Hold, Purpose};
 use tonic::Status;
 use tracing::{info, warn};
 
@@ -62,14 +62,15 @@ impl Shared {
         let measure = move |is_wanted: &dyn Fn() -> bool| {
             let published = service.published.load_full();
             authorize(&published, &actor, Action::Administer)?;
-            let view = &published.view;
+            let (view, hold) = (&published.view, Hold::default());
+            view.charge_to(&hold);
             let encoder = Encoder::while_wanted(view, &published.cluster.auth, is_wanted);
             let encoder = Box::new(encoder.ok_or_else(status::deadline)?);
-            Ok::<_, Status>((encoder, view.revision().0, view.swept_bytes()))
+            Ok::<_, Status>((encoder, view.revision().0, hold))
         };
-        let (encoder, revision, swept) = responses.budget.on_reader(Length::Long, measure).await?;
+        let (encoder, revision, hold) = responses.budget.on_reader(Length::Long, measure).await?;
         let bytes = encoder.database_bytes();
-        self.while_affordable(swept, self.send_chunks(encoder, responses)).await?;
+        self.while_affordable(&hold, self.send_chunks(encoder, responses)).await?;
         info!(revision, bytes, took = ?start.elapsed(), "snapshot sent");
         Ok(())
     }

@@ -23,7 +23,7 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use store::Unreadable;
+use store::{Hold, Unreadable};
 use tokio::time::Sleep;
 use tonic::Status;
 use watchers::{LongResponse, Next, Now, Response, Step, WATCHER_BYTES};
@@ -101,7 +101,7 @@ impl WatchCall {
                 Box::pin(self.take_requests(request, &mut batch)).await?;
             }
             let begun = Instant::now();
-            let (next, swept) = self.read(&mut batch)?;
+            let (next, hold) = self.read(&mut batch)?;
             self.charge.set(self.stream.bytes());
             let is_idle = matches!(next, Next::Idle);
             self.worked = if is_idle { Duration::ZERO } else { self.worked + begun.elapsed() };
@@ -109,8 +109,8 @@ impl WatchCall {
             // Boxed, so that an idle stream does not carry the state of these futures.
             match next {
                 Next::Long(response) => {
-                    let service = Arc::clone(&self.service);
-                    Box::pin(service.while_affordable(swept, self.send_long(response))).await?;
+                    let (service, hold) = (Arc::clone(&self.service), hold.unwrap_or_default());
+                    Box::pin(service.while_affordable(&hold, self.send_long(response))).await?;
                 }
                 Next::Unread(response) => Box::pin(self.send_unread(response)).await?,
                 Next::Response(_) | Next::Working | Next::Idle => {}
@@ -279,8 +279,8 @@ impl WatchCall {
         interval + interval / 10_000 * (now.subsec_nanos() / 100 % 1000)
     }
 
-    /// Fills the batch with responses. Returns what follows them, and the swept bytes of their view.
-    fn read(&mut self, batch: &mut MessageBatch) -> Result<(Next, u64), Status> {
+    /// Fills the batch with responses. Returns the next step, with an account if that keeps a view.
+    fn read(&mut self, batch: &mut MessageBatch) -> Result<(Next, Option<Hold>), Status> {
         let published = self.service.published.load();
         if published.cluster.following.jumps != self.jumps {
             return Err(status::copying());
@@ -288,16 +288,19 @@ impl WatchCall {
         self.access.check_again(&self.service, &published, &self.stream)?;
         let header = self.service.header_of(&published);
         let now = Now { view: &published.view, header };
-        let (mut work, swept) = (WATCH_WORK_MAX, published.view.swept_bytes());
+        let mut work = WATCH_WORK_MAX;
         self.stream.set_piece_bytes(batch.bytes_max);
         while !batch.is_full() {
             match self.stream.next(&now, &mut work) {
                 Next::Response(response) => {
                     response.messages(|head, events| batch.push(head, events));
                 }
-                other => return Ok((other, swept)),
+                other => {
+                    let hold = matches!(other, Next::Long(_)).then(Hold::default);
+                    return Ok((other, hold.inspect(|hold| published.view.charge_to(hold))));
+                }
             }
         }
-        Ok((Next::Working, swept))
+        Ok((Next::Working, None))
     }
 }

@@ -43,11 +43,10 @@ pub struct MemoryBudgets {
 }
 
 impl MemoryBudgets {
-    /// Returns whether an old view with `swept` [swept bytes](store::View::swept_bytes) fits into the
-    /// memory beside the current one.
-    pub fn affords_view(&self, swept: u64, current: &store::View) -> bool {
+    /// Returns whether a reader may keep its old view in memory beside the current one.
+    pub fn affords_view(&self, hold: &store::Hold, current: &store::View) -> bool {
         let free = self.store.saturating_sub(current.memory()) + self.limit / 16;
-        current.swept_bytes().saturating_sub(swept) <= free
+        current.cache().retention.affords(hold, free)
     }
 
     /// Reads `--memory-limit`, or asks the system, and divides the limit.

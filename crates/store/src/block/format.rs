@@ -146,8 +146,17 @@ impl<'a> EncodedBlock<'a> {
         let bytes = Bytes::from(bytes);
         let EncodedBlock { records, deletions, digest, .. } = *self;
         let checksum = Checksum::CORRUPT;
-        let head =
-            Head { bytes, records, held, reachable, deletions, digest, checksum, values: None };
+        let head = Head {
+            bytes,
+            records,
+            held,
+            reachable,
+            deletions,
+            digest,
+            checksum,
+            retained: Default::default(),
+            values: None,
+        };
         let mut block = Block::new(head, &ends);
         // The stored digest covers only a complete block. The file's checksums vouch for the others.
         block.head_mut().checksum = if held == self.all() {

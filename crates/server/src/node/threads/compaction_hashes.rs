@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
-use store::View;
+use store::{Hold, View};
 use tokio::sync::watch;
 
 /// The hash at the revision of a compaction, from before that compaction.
@@ -31,7 +31,7 @@ type Pending = watch::Receiver<Option<CompactionHash>>;
 pub struct CompactionHashes {
     /// The revisions with their hashes, oldest first. No thread computes or awaits under the lock.
     recent: Mutex<VecDeque<(i64, Pending)>>,
-    work: Sender<(Compaction, watch::Sender<Option<CompactionHash>>)>,
+    work: Sender<(Compaction, Hold, watch::Sender<Option<CompactionHash>>)>,
 }
 
 impl CompactionHashes {
@@ -47,11 +47,10 @@ impl CompactionHashes {
         let hashes = CompactionHashes { recent: Mutex::default(), work };
         std::thread::Builder::new().name("hash".to_owned()).spawn(move || {
             priority::lower_for_this_thread();
-            for (Compaction { before, revision }, result) in queue {
-                let swept = before.swept_bytes();
+            for (Compaction { before, revision }, hold, result) in queue {
                 let is_wanted = || {
                     !result.is_closed()
-                        && setup.memory().affords_view(swept, &published.load().view)
+                        && setup.memory().affords_view(&hold, &published.load().view)
                 };
                 result.send_replace(hash_of(&before, revision, is_wanted));
             }
@@ -67,8 +66,10 @@ impl CompactionHashes {
             recent.pop_front();
         }
         recent.push_back((compaction.revision, pending));
+        let hold = Hold::default();
+        compaction.before.charge_to(&hold);
         // The thread ends only after this sender is dropped.
-        let _ = self.work.send((compaction, result));
+        let _ = self.work.send((compaction, hold, result));
     }
 
     /// Waits for the hash of the compaction at a revision. Returns `None` if there is no such hash.
