@@ -8,6 +8,7 @@
 //! | `RAFT_KV_DRILLS` | number of consecutive seeds; 1, or no limit if minutes are given |
 //! | `RAFT_KV_DRILL_MINUTES` | time after which no further seed begins |
 //! | `RAFT_KV_DRILLS_AT_ONCE` | number of seeds that run concurrently, 1 |
+//! | `RAFT_KV_DRILL_ROUNDS` | the kinds of rounds that run, `mixed,slow,unreadable` |
 //! | `RAFT_KV_DRILL_SLACK` | seconds added to each documented time, for a busy machine, 5 |
 //! | `RAFT_KV_BINARY` | the program of members and commands, instead of this build's |
 
@@ -27,7 +28,9 @@ mod rounds;
 mod settings;
 mod signals;
 mod site;
+mod slow_disks;
 mod truth;
+mod unreadable_files;
 
 use std::sync::Mutex;
 use std::thread;
@@ -38,7 +41,7 @@ use tokio::task::LocalSet;
 use crate::support::{block_on, count_from_env, print_note, repeat, seed};
 
 #[test]
-#[ignore = "needs root, network namespaces, loop devices, `ip`, `tc`, `mkfs.ext4` and libfaketime"]
+#[ignore = "needs root, network namespaces, loop devices, and the tools of `.ci/nightly drills`"]
 fn random_drills_lose_no_data_and_show_true_signals() {
     let (first, start) = (seed("drills"), Instant::now());
     let minutes = count_from_env("RAFT_KV_DRILL_MINUTES", 0);

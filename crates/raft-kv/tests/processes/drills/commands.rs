@@ -90,7 +90,7 @@ impl Shell {
 }
 
 /// A child that is killed when the value is dropped.
-struct Process(Child);
+pub struct Process(pub Child);
 
 impl Drop for Process {
     fn drop(&mut self) {

@@ -82,6 +82,16 @@ impl Drill {
         leaders.first().copied().filter(|_| leaders.len() == 1)
     }
 
+    /// Waits for a condition, which must hold within `limit` and the slack.
+    pub async fn within(&self, limit: Duration, what: &str, mut holds: impl AsyncFnMut() -> bool) {
+        let (start, limit) = (Instant::now(), limit + self.settings.slack);
+        while !holds().await {
+            assert!(start.elapsed() < limit, "not within {limit:?}: {what}; {}", self.truth);
+            tokio::time::sleep(Duration::from_millis(250)).await;
+        }
+        self.journal.note(format!("{what} after {:.1?}", start.elapsed()));
+    }
+
     /// Checks that the cluster commits a write.
     pub async fn check_writes(&self) {
         // A full disk stops puts, but not deletes.

@@ -126,6 +126,10 @@ impl Metrics {
         self.value("etcd_server_is_leader") == Some(1)
     }
 
+    pub fn is_disk_slow(&self) -> bool {
+        self.value("raftkv_impairment{impairment=\"disk_slow\"}") == Some(1)
+    }
+
     pub fn tolerated_failures(&self) -> Option<i64> {
         self.value("raftkv_tolerated_failures")
     }

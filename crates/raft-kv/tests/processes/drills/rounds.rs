@@ -1,4 +1,5 @@
 //! The course of a drill: rounds of faults, each followed by a procedure and by a recovery.
+//! A round with slow disks and one with an unreadable file come last.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use splitmix64::SplitMix64;
 use super::drill::Drill;
 use super::settings::{Settings, VOTERS_MAX};
 use super::truth::{Fault, Truth};
-use super::{data, disasters, faults, gates, procedures, signals};
+use super::{data, disasters, faults, gates, procedures, signals, slow_disks, unreadable_files};
 
 const ROUNDS: usize = 4;
 
@@ -16,15 +17,31 @@ pub async fn run(seed: u64) {
     let mut drill = Drill::start(seed, Settings::draw(&mut random)).await;
     signals::check(&mut drill, Duration::ZERO).await;
     signals::check_leader_priority(&drill).await;
-    for number in 1..=ROUNDS {
+    // Drawn first, so that a round makes the same choices when others are left out.
+    let [mixed @ .., slow, unreadable] = [(); ROUNDS + 2].map(|()| random.next());
+    for (number, seed) in (1..).zip(mixed).filter(|_| is_selected("mixed")) {
         drill.journal.note(format!("round {number}"));
         // Some choices depend on the leader. With its own numbers, a round does not shift the next.
-        round(&mut drill, &mut SplitMix64::new(random.next())).await;
+        round(&mut drill, &mut SplitMix64::new(seed)).await;
         if number == 1 {
             signals::check_leader_priority(&drill).await;
         }
     }
+    if is_selected("slow") {
+        slow_disks::round(&mut drill, &mut SplitMix64::new(slow)).await;
+    }
+    if is_selected("unreadable") {
+        unreadable_files::round(&mut drill, &mut SplitMix64::new(unreadable)).await;
+    }
     data::stop_and_check(&mut drill).await;
+}
+
+fn is_selected(kind: &str) -> bool {
+    const ALL: &str = "mixed,slow,unreadable";
+    let has = |list: &str, kind: &str| list.split(',').any(|it| it == kind);
+    let selected = std::env::var("RAFT_KV_DRILL_ROUNDS").unwrap_or_else(|_| ALL.to_owned());
+    assert!(selected.split(',').all(|it| has(ALL, it)), "RAFT_KV_DRILL_ROUNDS takes some of {ALL}");
+    has(&selected, kind)
 }
 
 async fn round(drill: &mut Drill, random: &mut SplitMix64) {

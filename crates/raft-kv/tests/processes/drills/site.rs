@@ -177,6 +177,10 @@ impl Site {
         if settings.has_own_clocks {
             wrapper.extend(self.clocks[machine].variables());
         }
+        // With these capabilities, root could read a file whatever its mode.
+        wrapper.extend(
+            ["setpriv", "--bounding-set=-dac_override,-dac_read_search"].map(str::to_owned),
+        );
         let member = self.member_mut(machine);
         (member.wrapper, member.program) = (wrapper, Some(program()));
     }
