@@ -22,7 +22,7 @@ use crate::cost_limits::{CostLimits, CostMeter};
 use crate::orders::Orders;
 use crate::record::{Address, Record};
 use crate::span::Span;
-use crate::view::{View, holds_for, satisfies};
+use crate::view::{IsWanted, View, holds_for, satisfies};
 
 /// The source of a command's separate values. The default has only those in memory.
 #[derive(Debug, Default)]
@@ -190,12 +190,12 @@ impl ValueRequest {
     /// # Errors
     /// When a value cannot be read, or the compares may read more than
     /// [`CostLimits::COMPARED_BYTES_MAX`]. All writes would wait for those reads at every member.
-    pub fn check(&self) -> Result<Orders, Refusal> {
+    pub fn check(&self, is_wanted: IsWanted<'_>) -> Result<Orders, Refusal> {
         let (view, command, _) = &*self.0;
         if let Command::Txn(txn) = command {
             view.charge_compared(txn, &mut { CostLimits::COMPARED_BYTES_MAX })?;
         }
-        Ok(view.orders_of(command, Source::Disk)?)
+        Ok(view.orders_of(command, Source::Disk, is_wanted)?)
     }
 }
 
@@ -205,7 +205,9 @@ impl View {
     pub fn value_check(&self, command: &Command) -> Option<ValueRequest> {
         let is_needed = self.history.sizes().separate > 0
             && command.needs_values()
-            && !self.orders_of(command, Source::Memory).is_ok_and(|orders| orders.is_empty());
+            && !self
+                .orders_of(command, Source::Memory, &|| true)
+                .is_ok_and(|orders| orders.is_empty());
         is_needed.then(|| ValueRequest::new(self.clone(), command.clone()))
     }
 
@@ -254,7 +256,12 @@ impl View {
     }
 
     /// Reads the values that a command needs in any of its branches, and returns their orders.
-    fn orders_of(&self, command: &Command, source: Source) -> Result<Orders, Unreadable> {
+    fn orders_of(
+        &self,
+        command: &Command,
+        source: Source,
+        is_wanted: IsWanted<'_>,
+    ) -> Result<Orders, Unreadable> {
         let mut values =
             CommandValues { source, stage: Stage::Proposing, ..CommandValues::default() };
         command.puts().try_for_each(|put| self.read_kept(put, &mut values))?;
@@ -266,7 +273,12 @@ impl View {
             }
             let mut read = Ok(true);
             self.scan_live(&Span::new(&compare.key, &compare.range_end), &mut |record| {
-                read = holds_for(compare, Some(&record), &mut values);
+                read = match is_wanted() {
+                    true => holds_for(compare, Some(&record), &mut values),
+                    false => {
+                        Err(Unreadable { key: compare.key.clone(), error: ReadError::Cancelled })
+                    }
+                };
                 if read.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             });
             read?;

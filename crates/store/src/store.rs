@@ -725,7 +725,7 @@ pub(crate) mod tests {
                     count
                 ];
             let txn = Txn { compare, success: vec![Op::Put(put("z"))], ..Txn::default() };
-            store.view.value_check(&Command::Txn(txn)).unwrap().check().map(drop)
+            store.view.value_check(&Command::Txn(txn)).unwrap().check(&|| true).map(drop)
         };
         assert_eq!(
             check(CompareResult::Greater, 64),

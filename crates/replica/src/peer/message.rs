@@ -483,6 +483,7 @@ mod tests {
                 files: vec![1, 2],
             }),
             PeerMessage::Vitals(Vitals {
+                impairments: crate::Impairments::of(|_| true),
                 following: crate::FollowingVitals { refuses_clients: true, lacks_source: false },
                 ailment: Some(crate::Ailment::DiskStalled),
                 lacks_quorum: true,

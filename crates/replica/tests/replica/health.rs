@@ -300,3 +300,20 @@ fn member_that_keeps_losing_the_leadership_waits_longer_each_time() {
     }
     assert!(waits[1] > waits[0] * 3 / 2 && waits[2] > waits[1] * 3 / 2, "{waits:?}");
 }
+
+#[test]
+fn slow_member_is_named_and_gets_no_leadership_by_its_priority() {
+    let mut cluster = with_priorities([100, 200, 0], 1);
+    cluster.tick(2 * DETECTION);
+    let request = cluster.request();
+    cluster.round(id(2), vec![Input::Transfer { request, to: Some(id(1)) }]);
+    cluster.tick(2);
+    for (milliseconds, leader) in [(700, id(1)), (5, id(2))] {
+        let probed = || Input::DiskProbed(std::time::Duration::from_millis(milliseconds));
+        cluster.round(id(2), vec![probed(), probed()]);
+        cluster.tick(300);
+        let seen = &verdict(&cluster, id(3)).members[&id(2)];
+        assert_eq!(seen.impairments.contains(replica::Impairment::DiskSlow), leader == id(1));
+        assert_eq!((seen.ailment, cluster.leader()), (None, Some(leader)));
+    }
+}

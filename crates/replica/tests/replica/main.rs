@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod auth;
+mod bad_values;
 mod catching_up;
 mod checkpoint_schedule;
 mod checkpoints;

@@ -25,11 +25,7 @@ const TTL: i64 = 40;
 fn changeable(size: u64, seed: u64) -> Cluster {
     let mut cluster = Cluster::new(size, seed);
     let leader = cluster.elect();
-    for member in cluster.alive() {
-        if member != leader {
-            cluster.connect(leader, member);
-        }
-    }
+    cluster.connect_all();
     cluster.tick(30);
     let level = cluster.life(leader).published.cluster.feature_level;
     assert!(level >= FeatureLevel::MEMBERS);
@@ -628,4 +624,40 @@ fn undersized_joiner_stays_a_learner_and_blocks_nothing() {
         assert!(cluster.is_voter(id(2)), "the size that it named is enough");
         assert!(cluster.life(id(1)).published.cluster.alarms.is_empty());
     }
+}
+
+#[test]
+fn removal_is_refused_if_the_rest_has_a_frozen_disk_or_a_missing_link() {
+    for is_frozen in [true, false] {
+        let mut cluster = changeable(3, 1);
+        let (leader, bad) = (cluster.leader().unwrap(), cluster.follower());
+        let good = id(6 - leader.0 - bad.0);
+        match is_frozen {
+            true => cluster.frozen.push(bad),
+            false => cluster.cut.extend([(bad, good), (good, bad)]),
+        }
+        cluster.tick(40);
+        assert_eq!(
+            cluster.changed(&remove(if is_frozen { good } else { leader })),
+            Err(MemberRefusal::NoQuorum)
+        );
+        assert_eq!(cluster.changed(&remove(bad)), Ok(()));
+        cluster.writes("after");
+    }
+}
+
+#[test]
+fn joiner_votes_only_once_it_reaches_all_voters() {
+    let mut cluster = changeable(3, 1);
+    let (follower, joiner) = (cluster.follower(), id(4));
+    cluster.changed(&add(joiner, false)).unwrap();
+    cluster.cut.extend([(follower, joiner), (joiner, follower)]);
+    cluster.slots.insert(joiner, Slot { disk: MemoryDisk::new(4), life: None });
+    cluster.start(joiner);
+    cluster.connect_all();
+    cluster.tick(100);
+    assert!(!cluster.is_voter(joiner));
+    cluster.cut.clear();
+    cluster.tick(30);
+    assert!(cluster.is_voter(joiner));
 }

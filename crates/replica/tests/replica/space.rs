@@ -496,3 +496,27 @@ fn checkpoint_that_exceeds_the_memory_is_not_received_or_needs_a_restart() {
         assert_eq!(cluster.contents(behind) == cluster.contents(leader), is_stored);
     }
 }
+
+#[test]
+fn concurrent_writes_stay_within_the_quota_whether_they_send_or_keep_their_values() {
+    for (ignore_value, members) in [(true, 1), (false, 1), (true, 3)] {
+        let (mut cluster, leader) = cluster_with(3, QUOTA, usize::MAX);
+        let value = "v".repeat(5000);
+        assert!(is_applied(&write(&mut cluster, leader, put("key", &value))));
+        let value = if ignore_value { Bytes::new() } else { value.into() };
+        let request = proto::etcdserverpb::PutRequest {
+            key: "key".into(),
+            value,
+            ignore_value,
+            ..Default::default()
+        };
+        let requests = Vec::from_iter((0..90).map(|nth| {
+            cluster.propose(id(1 + nth % members), Proposal::new(RequestKind::Put, &request))
+        }));
+        cluster.tick(5);
+        let size = cluster.life(leader).published.view.size();
+        assert!((90_000..100_000 + (members - 1) * 5300).contains(&size), "{size}");
+        let mut replies = requests.iter().map(|it| cluster.reply(*it).unwrap());
+        assert!(replies.all(|reply| is_applied(reply) || *reply == NO_SPACE));
+    }
+}

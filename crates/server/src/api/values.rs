@@ -75,9 +75,9 @@ pub(super) fn after_check(
     propose: impl FnOnce(&Arc<Shared>, Call, Result<Proposal, Status>) + Send + 'static,
 ) {
     let Some(check) = check else { return propose(service, call, proposal) };
-    let checked = call
-        .budget
-        .on_disk(Purpose::Scan, move |_| check.check().map_err(|it| status::refused(&it)));
+    let checked = call.budget.on_disk(Purpose::Scan, move |is_wanted| {
+        check.check(is_wanted).map_err(|it| status::refused(&it))
+    });
     let service = Arc::clone(service);
     call.after(checked, move |call, orders| {
         let level = service.published.load().cluster.feature_level;

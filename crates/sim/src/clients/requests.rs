@@ -70,7 +70,7 @@ impl Cluster {
         let Some(check) = self.process(member)?.published.view.value_check(command) else {
             return Some(store::Orders::default());
         };
-        self.read_values(member, || match check.check() {
+        self.read_values(member, || match check.check(&|| true) {
             Err(Refusal::Unreadable(error)) => Err(*error),
             checked => Ok(checked.expect("no write compares too many bytes")),
         })

@@ -8,15 +8,24 @@ use tonic::Code;
 use super::*;
 use crate::support::archive::{run, status};
 
-/// Starts a cluster whose values are all in data files.
+/// Starts a cluster whose values are all in data files, and in no log.
 async fn start_with_files(size: usize, data: Data) -> Cluster {
     let cluster = Cluster::start(Kind::RaftKv, size, &[]).await;
     let revision = data.fill(&cluster.members[0]).await;
     for member in &cluster.members {
         hash(member, revision).await;
-        defragment(member).await;
+        discard_log(member).await;
     }
     cluster
+}
+
+/// Has a member write a checkpoint and drop its log, as it does if a file beside the log is missing.
+async fn discard_log(member: &Member) {
+    let files = std::fs::read_dir(member.files_dir()).unwrap().map(|file| file.unwrap().path());
+    let newest = files.filter(|path| path.extension().is_some_and(|it| it == "wal")).max().unwrap();
+    std::fs::remove_file(member.files_dir().join("META.1")).unwrap();
+    defragment(member).await;
+    until("the log is discarded", async || !newest.exists()).await;
 }
 
 async fn defragment(member: &Member) {
@@ -38,11 +47,15 @@ fn corrupt(member: &mut Member, value: &[u8]) {
     flip(member, value);
 }
 
-fn flip(member: &Member, value: &[u8]) {
+/// Returns the data file that has a value, and the value's offset.
+fn holder(member: &Member, value: &[u8]) -> (PathBuf, usize) {
     let position =
         |path: &PathBuf| std::fs::read(path).unwrap().windows(9).position(|it| it == &value[..9]);
-    let (path, at) =
-        data_files(member).into_iter().find_map(|it| position(&it).map(|at| (it, at))).unwrap();
+    data_files(member).into_iter().find_map(|it| position(&it).map(|at| (it, at))).unwrap()
+}
+
+fn flip(member: &Member, value: &[u8]) {
+    let (path, at) = holder(member, value);
     let file = std::fs::File::options().write(true).open(path).unwrap();
     file.write_all_at(&[value[100] ^ 1], at as u64 + 100).unwrap();
 }
@@ -160,46 +173,86 @@ fn recovery_takes_a_lost_value_from_a_directory_that_is_behind() {
 }
 
 #[test]
-fn log_that_needs_a_lost_value_leaves_the_other_keys_available() {
+fn writes_that_kept_or_compared_lost_values_are_applied_again_alike() {
     block_on(async {
         let data = Data { keys: 200, value_bytes: 4096 };
         let mut cluster = start_with_files(1, data).await;
         let member = &mut cluster.members[0];
-        let compare = vec![value_compare((70, Bytes::new()), CompareResult::Equal, data.value(70))];
-        let put = pb::PutRequest { key: key(70), value: data.value(7), ..Default::default() };
-        let success = vec![op(Request::RequestPut(put))];
-        connect(member).txn(pb::TxnRequest { compare, success, failure: vec![] }).await.unwrap();
         let keep = pb::PutRequest { key: key(80), ignore_value: true, ..Default::default() };
-        connect(member).put(keep).await.unwrap();
-        corrupt(member, &data.value(70));
+        let mut revision = connect(member).put(keep).await.unwrap().header.unwrap().revision;
+        for result in [CompareResult::Equal, CompareResult::Greater, CompareResult::Less] {
+            for given in [79, 80, 81] {
+                let compare = vec![value_compare((80, Bytes::new()), result, data.value(given))];
+                let put = pb::PutRequest {
+                    key: "later".into(),
+                    value: format!("{result:?} {given}").into(),
+                    ..Default::default()
+                };
+                let txn = pb::TxnRequest {
+                    compare,
+                    success: vec![op(Request::RequestPut(put))],
+                    failure: vec![],
+                };
+                revision = connect(member).txn(txn).await.unwrap().header.unwrap().revision;
+            }
+        }
+        let compaction = pb::CompactionRequest { revision, physical: true }.encode_to_vec().into();
+        connect(member).call("/etcdserverpb.KV/Compact", compaction).await.unwrap();
+        let before = hash(member, revision).await;
+        member.kill();
+        let intact = Vec::from_iter(
+            data_files(member).into_iter().map(|it| (std::fs::read(&it).unwrap(), it)),
+        );
         flip(member, &data.value(80));
-        let directory = member.data_dir();
-        let recover = format!("recover {} --new-cluster", directory.display());
-        assert_prints(&run(&[], &recover).await, false, &["all later ones are lost"]);
-        let forced = run(&[], &format!("{recover} --discard-readable-data")).await;
-        assert_prints(&forced, true, &["because it needs a lost value"]);
         member.start();
         wait_until_member_serves(member).await;
-        assert!(connect(member).range(get(70)).await.unwrap().kvs[0].value == data.value(7));
-        assert_has(member, data, 71).await;
+        assert_eq!(hash(member, revision).await, before);
+        assert_eq!(connect(member).range(get(80)).await.unwrap_err().code(), Code::DataLoss);
+        until("the kept value is named", async || {
+            String::from_utf8_lossy(&doctor(member).await.stdout)
+                .contains(".checkpoint: the value of key \"key0000080")
+        })
+        .await;
+
+        // The version that was kept is compacted, but its file has stayed.
+        member.kill();
+        intact
+            .into_iter()
+            .filter(|it| it.1.exists())
+            .for_each(|(bytes, path)| std::fs::write(path, bytes).unwrap());
+        member.start();
+        wait_until_member_serves(member).await;
+        until_lost(member, 0.0).await;
+        assert_has(member, data, 80).await;
     });
 }
 
 #[test]
-fn sole_voter_writes_a_checkpoint_after_a_write_that_keeps_a_value() {
+fn sole_member_takes_the_values_of_bad_files_from_its_log() {
     block_on(async {
-        let data = Data { keys: 200, value_bytes: 4096 };
-        let mut cluster = start_with_files(1, data).await;
+        let data = Data { keys: 500, value_bytes: 64 << 10 };
+        let mut cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
         let member = &mut cluster.members[0];
-        let checkpoints = || sum(member, &["raftkv_checkpoints_total"]);
-        let (key, before) = (key(80), checkpoints());
-        let keep = pb::PutRequest { key, ignore_value: true, ..Default::default() };
-        connect(member).put(keep).await.unwrap();
-        until("a checkpoint covers the put", async || checkpoints() > before).await;
-        corrupt(member, &data.value(80));
+        data.fill(member).await;
+        defragment(member).await;
+        member.terminate();
+        // The oldest values are then not cached.
+        member.set_flag("memory-limit", "64MiB");
         member.start();
         wait_until_member_serves(member).await;
-        assert_has(member, data, 81).await;
+        let (hanging, failing) =
+            (holder(member, &data.value(0)).0, holder(member, &data.value(150)).0);
+        flip(member, &data.value(300));
+        [&hanging, &failing].into_iter().for_each(|path| std::fs::remove_file(path).unwrap());
+        assert!(std::process::Command::new("mkfifo").arg(&hanging).status().unwrap().success());
+        std::os::unix::fs::symlink(&failing, &failing).unwrap();
+        assert_has(member, data, 0).await;
+        until("one repair replaces all three", async || {
+            hanging.is_file() && doctor(member).await.status.success()
+        })
+        .await;
+        assert_has(member, data, 150).await;
+        assert_has(member, data, 300).await;
     });
 }
 
@@ -220,7 +273,7 @@ fn returning_member_supplies_the_values_that_the_others_have_lost() {
         }
         delete_and_compact(&connect(&cluster.members[0]), "key0000050", "kez").await;
         for member in &cluster.members[..2] {
-            defragment(member).await;
+            discard_log(member).await;
         }
         for member in &mut cluster.members[..2] {
             corrupt(member, &data.value(5));
@@ -254,7 +307,7 @@ fn standby_follows_beyond_a_lost_value_and_names_it() {
         let mut standby = Cluster::start(Kind::RaftKv, 2, &[&follow]).await;
         for member in &standby.members {
             hash(member, 2).await;
-            defragment(member).await;
+            discard_log(member).await;
         }
         standby.members.iter_mut().for_each(|member| corrupt(member, &data.value(1)));
         standby.members.iter_mut().for_each(Member::start);
@@ -274,7 +327,7 @@ fn archive_keeps_a_value_that_the_cluster_has_lost() {
         let archive = Archive::in_directory(folder.path());
         let mut cluster = archive.start_cluster(1).await;
         until_archived(&cluster, data.fill(&cluster.members[0]).await, "").await;
-        stdout(client(&cluster, "defrag").await);
+        discard_log(&cluster.members[0]).await;
         corrupt(&mut cluster.members[0], &data.value(70));
         cluster.members[0].start();
         cluster.wait_until_serving().await;
@@ -305,7 +358,7 @@ fn repair_of_a_data_file_leaves_no_gap_in_the_archive() {
         let mut cluster = archive.start_cluster(1).await;
         until_archived(&cluster, data.fill(&cluster.members[0]).await, "").await;
         let member = &mut cluster.members[0];
-        defragment(member).await;
+        discard_log(member).await;
         member.terminate();
         // The oldest values are then not cached, and a write waits for its upload.
         member.set_flag("memory-limit", "64MiB");

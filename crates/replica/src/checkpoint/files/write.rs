@@ -394,6 +394,7 @@ mod tests {
     fn files_take_at_most_twice_what_is_needed() {
         let sparse = |needed: [u64; 4]| {
             Vec::from_iter(sparse_files(
+                Purpose::Ordinary,
                 &needed.map(|needed| FileUse { len: 100, needed }),
                 u64::MAX,
             ))
@@ -401,6 +402,12 @@ mod tests {
         assert_eq!(sparse([100, 25, 24, 100]), [2]);
         assert_eq!(sparse([50, 50, 50, 50]), [0_usize; 0]);
         assert_eq!(sparse([45, 30, 40, 35]), [1, 3]);
+    }
+
+    #[test]
+    fn freeing_space_rewrites_every_file_with_a_worthwhile_dead_part() {
+        let files = [60, 90, 97, 100].map(|needed| FileUse { len: 100, needed });
+        assert_eq!(sparse_files(Purpose::Reclaim, &files, u64::MAX), [0, 1].into());
     }
 
     #[test]

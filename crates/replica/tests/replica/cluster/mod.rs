@@ -308,6 +308,9 @@ impl Cluster {
             }
             events.push(Input::Checkpoints(event));
         }
+        if let Some((entry, request)) = outbox.values {
+            events.push(Input::ValuesRead(entry, request.read().ok().map(Box::new)));
+        }
         for (peer, chunk) in outbox.chunks {
             events.extend(life.reader.read_chunk(peer, chunk));
         }

@@ -1,0 +1,99 @@
+//! Values that are corrupt in a member's data files, and that its peers do not supply.
+
+use crate::cluster::{Cluster, put};
+use bytes::Bytes;
+use proto::etcdserverpb as pb;
+use raft::NodeId;
+use replica::{FeatureLevel, Input, Proposal, RequestKind};
+use store::{Command, Purpose, ReadError, Stub};
+
+/// Returns a value that fills a block. It ends with its own CRC, so all have the same checksum.
+fn value(byte: u8) -> Bytes {
+    let mut value = vec![byte; 300_000];
+    value.extend(Stub::of(&value).crc.to_le_bytes());
+    value.into()
+}
+
+/// Returns a cluster that has put these values to one key, and a member that has them in a file.
+fn cluster_with(size: u64, values: &[u8]) -> (Cluster, NodeId) {
+    let (mut cluster, leader) = Cluster::led(size, 1);
+    cluster.connect_all();
+    cluster.tick(10);
+    for byte in values {
+        let put = pb::PutRequest { key: "key".into(), value: value(*byte), ..Default::default() };
+        cluster.propose(leader, Proposal::new(RequestKind::Put, &put));
+        cluster.settle();
+    }
+    let (member, request) =
+        (if size == 1 { leader } else { cluster.follower() }, cluster.request());
+    cluster.round(member, vec![Input::Defragment { request }]);
+    cluster.tick(2);
+    (cluster, member)
+}
+
+fn restart_with_corrupt_values(cluster: &mut Cluster, member: NodeId) {
+    cluster.crash(member, || true);
+    let disk = &cluster.slots[&member].disk;
+    for (name, mut bytes) in disk.files().into_iter().filter(|it| it.0.ends_with(".data")) {
+        let end = bytes.len() - 50_000;
+        bytes[50_000..end].fill(1);
+        disk.put(&name, bytes);
+    }
+    cluster.start(member);
+    cluster.connect_all();
+}
+
+/// Returns a transaction that puts "held" if the key's value compares so with that of `b'a'`.
+fn compare(result: pb::compare::CompareResult) -> pb::TxnRequest {
+    let target_union = Some(pb::compare::TargetUnion::Value(value(b'a')));
+    let compare = pb::Compare {
+        key: "key".into(),
+        result: result as i32,
+        target: 3,
+        target_union,
+        ..Default::default()
+    };
+    let put = pb::PutRequest { key: "held".into(), ..Default::default() };
+    let success = vec![pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) }];
+    pb::TxnRequest { compare: vec![compare], success, failure: vec![] }
+}
+
+#[test]
+fn log_supplies_no_other_version_with_the_same_checksum() {
+    let (mut cluster, member) = cluster_with(1, b"ab");
+    restart_with_corrupt_values(&mut cluster, member);
+    let range = store::Range { key: "key".into(), revision: 2, ..Default::default() };
+    let found = cluster.life(member).published.view.range(&range).unwrap().kvs.remove(0);
+    assert!(found.value.read(Purpose::Get).is_err_and(|it| it.error == ReadError::Lost));
+}
+
+#[test]
+fn replayed_compare_tells_a_lost_value_from_one_with_the_same_checksum() {
+    let (mut cluster, member) = cluster_with(1, b"ab");
+    let txn = compare(pb::compare::CompareResult::NotEqual);
+    let check =
+        cluster.life(member).published.view.value_check(&Command::Txn(replica::txn(txn.clone())));
+    let orders = check.unwrap().check(&|| true).unwrap();
+    cluster.propose(
+        member,
+        Proposal::new(RequestKind::Txn, &txn).with_orders(&orders, FeatureLevel::LATEST),
+    );
+    cluster.settle();
+    restart_with_corrupt_values(&mut cluster, member);
+    cluster.tick(10);
+    assert!(cluster.get(member, "held").is_some());
+}
+
+#[test]
+fn idle_leader_writes_a_checkpoint_for_a_member_that_cannot_decide_an_entry() {
+    let (mut cluster, member) = cluster_with(3, b"ab");
+    restart_with_corrupt_values(&mut cluster, member);
+    // Without orders, as from an older release.
+    let (leader, txn) = (cluster.elect(), compare(pb::compare::CompareResult::Greater));
+    cluster.propose(leader, Proposal::new(RequestKind::Txn, &txn));
+    cluster.propose(leader, put("later", "value"));
+    cluster.settle();
+    assert!(cluster.get(member, "later").is_none());
+    cluster.tick(150);
+    assert!(cluster.get(member, "held").is_some() && cluster.get(member, "later").is_some());
+}
