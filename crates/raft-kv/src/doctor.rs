@@ -108,9 +108,9 @@ fn with_values(
         );
     }
     if corrupt.iter().any(|file| !file.versions.is_empty()) {
-        let values = "it fetches the corrupt values from the other members. If none has them, reads \
-                      of these keys fail until they are overwritten or deleted, and if an entry of its log needs \
-                      one, it serves nothing until you restore a backup";
+        let values = "it fetches the corrupt values from the other members, or finds them in its own log \
+                      or older files. Only if it then logs that values are lost, reads of these keys fail \
+                      until they are overwritten or deleted";
         outlook = if was_intact {
             format!("the member will start, and {values}")
         } else {

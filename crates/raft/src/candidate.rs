@@ -94,7 +94,7 @@ impl Candidate {
         if self.repeat_at.take_if(|at| *at <= self.elapsed).is_some() && core.may_campaign() {
             self.ask_for_pre_votes(core);
         }
-        if self.elapsed < self.election_timeout || !core.may_campaign() {
+        if self.elapsed < core.backed_off(self.election_timeout) || !core.may_campaign() {
             Transition::Stay
         } else {
             core.next_election()

@@ -14,6 +14,9 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
+/// Maximum number of times that late votes double the election timeout.
+const DOUBLINGS_MAX: u32 = 5;
+
 /// The state that a member has in every role.
 #[derive(Clone, Debug)]
 pub(crate) struct Core {
@@ -44,6 +47,8 @@ pub(crate) struct Core {
     pub(crate) is_apply_paused: bool,
     /// Whether entries for the state machine are being read from disk.
     applying_from_disk: bool,
+    /// The term in which a late vote last arrived, and the doublings of the election timeout.
+    back_off: (Term, u32),
     rng: u64,
     pub(crate) dropped: u64,
     /// The latest term whose leader is known, and that leader. Kept across roles: a pre-candidate
@@ -74,6 +79,7 @@ impl Core {
             reported_replaced: BTreeMap::new(),
             is_apply_paused: false,
             applying_from_disk: false,
+            back_off: (Term(0), 0),
             dropped: 0,
             known_leader: None,
         }
@@ -216,16 +222,32 @@ impl Core {
         self.hard_state.vote.is_some() && self.durable_hard_state != self.hard_state
     }
 
-    /// Returns the way in which this member begins an election. One that may still be open is never
-    /// ended without pre-votes, because only they show whether a slow disk is writing a vote.
+    /// Returns the way in which this member begins an election.
     pub(crate) fn next_election(&self) -> Transition {
-        let HardState { term, vote } = self.hard_state;
-        let is_open = vote.is_some() && self.log.last().term < term;
-        if self.config.pre_vote || is_open {
+        if self.config.pre_vote {
             Transition::PreCampaign
         } else {
             Transition::Campaign { transfer: false }
         }
+    }
+
+    /// Notes a vote that has arrived after its term. Without pre-votes nothing else shows a slow disk,
+    /// so the election timeout doubles, once a term, until there is a leader.
+    pub(crate) fn note_late_vote(&mut self) {
+        let (term, doublings) = (self.hard_state.term, self.doublings());
+        if !self.config.pre_vote && self.back_off.0 < term {
+            self.back_off = (term, DOUBLINGS_MAX.min(doublings + 1));
+        }
+    }
+
+    /// Returns an election timeout after those doublings.
+    pub(crate) fn backed_off(&self, ticks: u32) -> u32 {
+        ticks.saturating_mul(1 << self.doublings())
+    }
+
+    fn doublings(&self) -> u32 {
+        let (since, doublings) = self.back_off;
+        if self.known_leader.is_some_and(|(term, _)| term >= since) { 0 } else { doublings }
     }
 
     /// Returns whether this member may campaign: not before its term and vote are on disk. Until
@@ -505,6 +527,7 @@ impl Hash for Core {
             reported_replaced,
             is_apply_paused,
             applying_from_disk,
+            back_off: _,
             rng: _,
             dropped: _,
             known_leader,

@@ -91,7 +91,7 @@ impl Follower {
 
     pub(crate) fn on_tick(&mut self, core: &mut Core) -> Transition {
         self.elapsed += u32::from(self.leader.is_some() || !core.is_writing_vote());
-        let election_timeout = self.early_timeout.unwrap_or(self.election_timeout);
+        let election_timeout = self.early_timeout.unwrap_or(core.backed_off(self.election_timeout));
         if self.elapsed >= election_timeout
             && self.elapsed >= election_timeout + core.campaign_delay()
             && core.may_campaign()

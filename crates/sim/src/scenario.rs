@@ -151,6 +151,7 @@ impl Scenario {
         Scenario { is_lasting: true, churn: None, rates: [0; _], members, load, ..self }
     }
 
+    /// Long because the order of its draws is what a seed means.
     fn draw(seed: u64, overrides: &Overrides) -> Scenario {
         let mut rng = Rng::new(seed, RngStream::Scenario);
         let size = rng.pick(&[1, 3, 3, 3, 3, 5, 5]);

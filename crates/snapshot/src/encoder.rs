@@ -86,6 +86,11 @@ impl Encoder {
         Some(Encoder { records, layout, writer, is_finished: false, hash })
     }
 
+    /// Returns the number of the first block of the store that is still retained.
+    pub fn first_block(&self) -> u64 {
+        self.records.versions.first_block()
+    }
+
     /// Returns the length of the database in bytes, without the hash that follows it.
     pub fn database_bytes(&self) -> u64 {
         self.layout.bytes()

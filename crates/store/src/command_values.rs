@@ -102,14 +102,13 @@ impl CommandValues {
         (result, given): (CompareResult, &Bytes),
     ) -> Result<Ordering, Unreadable> {
         let stub = record.stub().expect("the value is separate");
-        let pair = (record.key, stub, &given[..]);
+        let pair = (record, stub, &given[..]);
         let order = match self.read(value) {
             Err(error) if self.does_without(&error) => return self.orders.get(pair).ok_or(error),
             read => read?.cmp(given),
         };
         if self.stage == Stage::Proposing
-            && order.is_ne()
-            && (orders(result) || stub.matches(given))
+            && (orders(result) || order.is_eq() || stub.matches(given))
         {
             self.orders.insert(pair, order);
         }

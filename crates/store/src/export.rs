@@ -88,6 +88,11 @@ impl View {
 }
 
 impl Export {
+    /// Returns the number of the first block that the cursor still retains.
+    pub fn first_block(&self) -> u64 {
+        self.read_ahead.as_ref().map_or(0, |(number, _)| *number)
+    }
+
     /// Returns a cursor that reads no separate value, and yields zeros of the same length.
     pub fn for_measuring(&self) -> Export {
         Export { zeros: Some(Vec::new()), ..self.clone() }

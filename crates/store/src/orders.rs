@@ -9,15 +9,17 @@ use std::collections::BTreeSet;
 use hash64::Hasher;
 use values::Stub;
 
+use crate::record::Record;
+
 /// Maximum number of orders of one transaction: 1 MiB of its entry.
 const ORDERS_MAX: usize = 1 << 17;
 
-/// For some stored values and operands, whether the value is the lesser or the greater one.
+/// For some stored values and operands, how they compare.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Orders(BTreeSet<u64>);
 
-/// The key and the stub of a stored value, and an operand.
-type Pair<'a> = (&'a [u8], Stub, &'a [u8]);
+/// A record, the stub of its value, and an operand.
+type Pair<'a> = (&'a Record<'a>, Stub, &'a [u8]);
 
 impl Orders {
     /// Reads the bytes of [`Orders::encode`].
@@ -37,26 +39,31 @@ impl Orders {
         self.0.is_empty()
     }
 
-    /// Notes the order of a pair that is not equal.
-    pub(crate) fn insert(&mut self, pair: Pair<'_>, order: Ordering) {
-        if self.0.len() < ORDERS_MAX {
+    /// Notes the order of a pair, unless the checksums show it.
+    pub(crate) fn insert(&mut self, pair @ (_, stub, _): Pair<'_>, order: Ordering) {
+        if self.0.len() < ORDERS_MAX && (order.is_ne() || !stub.is_distinctive()) {
             self.0.insert(word(pair, order));
         }
     }
 
     /// Returns the noted order of a pair, or else equality if the checksums are equal.
     pub(crate) fn get(&self, pair @ (_, stub, given): Pair<'_>) -> Option<Ordering> {
-        let noted = [Ordering::Less, Ordering::Greater]
+        let noted = [Ordering::Less, Ordering::Equal, Ordering::Greater]
             .into_iter()
             .find(|order| self.0.contains(&word(pair, *order)));
-        noted.or_else(|| stub.matches(given).then_some(Ordering::Equal))
+        noted.or_else(|| (stub.is_distinctive() && stub.matches(given)).then_some(Ordering::Equal))
     }
 }
 
-/// Names a value by its stub and not by its revision, which a put that keeps it would change.
-fn word((key, stub, given): Pair<'_>, order: Ordering) -> u64 {
+fn word((record, stub, given): Pair<'_>, order: Ordering) -> u64 {
     let deciding = &given[..given.len().min(stub.len as usize + 1)];
     let mut hasher = Hasher::new(u64::from(stub.len) << 32 | u64::from(stub.crc));
-    hasher.word(key.len() as u64).bytes(key).word(deciding.len() as u64).bytes(deciding);
-    hasher.word(order.is_gt().into()).finish()
+    // The revision counts only if it must, because a put that keeps the value changes it.
+    hasher.word(if stub.is_distinctive() { 0 } else { record.mod_revision.cast_unsigned() });
+    hasher
+        .word(record.key.len() as u64)
+        .bytes(record.key)
+        .word(deciding.len() as u64)
+        .bytes(deciding);
+    hasher.word((order as i64 + 1).cast_unsigned()).finish()
 }

@@ -225,8 +225,10 @@ impl fmt::Display for Unreadable {
             ReadError::Cancelled => f.write_str("the request was cancelled"),
             ReadError::Compacted => f.write_str("it was compacted, and the disk is low; retry"),
             ReadError::Disk(why) => write!(f, "{why}; retry, or use another member"),
-            ReadError::Inaccessible => f.write_str("its file hangs or may not be read; check the disk and the file's owner, then retry"),
-ReadError::Corrupt => f.write_str(
+            ReadError::Inaccessible => f.write_str(
+                "its file hangs or may not be read; check the disk and the file's owner, then retry",
+            ),
+            ReadError::Corrupt => f.write_str(
                 "this member's copy is corrupt, and no reachable member has it; retry when all \
                  members run",
             ),

@@ -5,6 +5,7 @@
 //! reader decides only which readers must end when that total is too large.
 
 use crate::lock;
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
@@ -14,13 +15,41 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 pub struct Retention {
     bytes: Arc<AtomicU64>,
     /// Each reader, after the number of full blocks in its view. Taken by any thread, for one pass.
-    holds: Mutex<Vec<(u64, Weak<AtomicU64>)>>,
+    holds: Mutex<Vec<(u64, Weak<Mutex<Account>>)>>,
 }
 
 /// A reader's account: the bytes that were released from the blocks of its view. The reader keeps
 /// at most these. Clones share the account.
 #[derive(Clone, Debug, Default)]
-pub struct Hold(Arc<AtomicU64>);
+pub struct Hold(Arc<Mutex<Account>>);
+
+/// Locked for one change or reading.
+#[derive(Debug, Default)]
+struct Account {
+    /// The first block that the reader still has.
+    first: u64,
+    by_block: BTreeMap<u64, u64>,
+    bytes: u64,
+}
+
+impl Hold {
+    /// Ends the charges for the blocks below `first`, which the reader has dropped.
+    pub fn release_before(&self, first: u64) {
+        let account = &mut *lock(&self.0);
+        account.first = first;
+        account.bytes -=
+            account.by_block.extract_if(..first, |_, _| true).map(|(_, bytes)| bytes).sum::<u64>();
+    }
+}
+
+impl Account {
+    fn charge(&mut self, block: u64, bytes: u64) {
+        if block >= self.first {
+            *self.by_block.entry(block).or_default() += bytes;
+            self.bytes += bytes;
+        }
+    }
+}
 
 /// A part of a piece of memory. It keeps the piece's released bytes in the total until it is dropped.
 #[derive(Debug, Default)]
@@ -51,7 +80,7 @@ impl Retention {
     /// Charges released bytes of a block to the readers whose views have that block.
     pub fn charge(&self, block: u64, bytes: u64) {
         lock(&self.holds).retain(|(end, hold)| {
-            block >= *end || hold.upgrade().map(|hold| hold.fetch_add(bytes, Relaxed)).is_some()
+            block >= *end || hold.upgrade().map(|hold| lock(&hold).charge(block, bytes)).is_some()
         });
     }
 
@@ -61,10 +90,10 @@ impl Retention {
             return true;
         }
         let holds = lock(&self.holds);
-        let charges = holds.iter().filter_map(|(_, hold)| Some(hold.upgrade()?.load(Relaxed)));
+        let charges = holds.iter().filter_map(|(_, hold)| Some(lock(&*hold.upgrade()?).bytes));
         let (sum, largest) = charges.fold((0, 0), |(sum, max), it| (sum + it, it.max(max)));
         // The total also has the view of a checkpoint, which no reader can free.
-        sum <= bytes_max || hold.0.load(Relaxed) < largest / 2
+        sum <= bytes_max || lock(&hold.0).bytes < largest / 2
     }
 }
 
@@ -93,5 +122,18 @@ mod tests {
         assert_eq!((afforded(1000), afforded(999)), ([true; 3], [true, false, false]));
         drop(block);
         assert_eq!(afforded(0), [true; 3]);
+    }
+
+    #[test]
+    fn reader_does_not_pay_for_passed_blocks_that_a_checkpoint_keeps() {
+        let (retention, hold, piece) =
+            (super::Retention::default(), Hold::default(), super::Retained::default());
+        retention.register(&hold, 10);
+        retention.count(&piece, 200);
+        retention.charge(1, 100);
+        assert!(!retention.affords(&hold, 50));
+        hold.release_before(3);
+        retention.charge(2, 100);
+        assert!(retention.affords(&hold, 50));
     }
 }

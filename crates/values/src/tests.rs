@@ -41,7 +41,7 @@ fn value(index: usize) -> Bytes {
 }
 
 fn unwritten(cache: &Arc<Cache>) -> Arc<BlockValues> {
-    BlockValues::unwritten(cache, 0b1111, (0..4).map(value).collect(), 0)
+    BlockValues::unwritten(cache, 0b1111, (0..4).map(value).map(Into::into).collect(), 0)
 }
 
 fn write(block: &Arc<BlockValues>, indexes: &[usize]) -> Arc<File> {
@@ -122,7 +122,7 @@ fn corrupt_value_comes_from_the_first_peer_with_an_intact_copy_and_is_reported()
     file.bytes.lock().unwrap()[LEN + 7] ^= 1;
     assert_eq!(get(&block, &[0, 1, 2], Purpose::Get), [0, 1, 2].map(value).map(Ok));
     assert_eq!(cache.take_corruption().count(), 1);
-    assert_eq!(get(&block, &[1], Purpose::Peer), [Err(ReadError::Corrupt)]);
+    assert_eq!(get(&block, &[1], Purpose::Peer), [Err(ReadError::Lost)]);
 }
 
 #[test]

@@ -28,7 +28,7 @@ use rustix::io::Errno;
 use crate::block_buffer::is_aligned;
 use crate::disk::{Disk, DiskFile, Job, Rest};
 use deadlines::Deadlines;
-use reading::{PATIENCE, pieces};
+use reading::{FILE_TIMEOUT, pieces};
 
 /// Name of the file that carries the lock. It stays empty.
 const LOCK_NAME: &str = "LOCK";
@@ -173,7 +173,7 @@ impl FileDisk {
     /// Removes a name, and returns its file unless that cannot be opened or hangs.
     fn open_and_remove(&self, name: &str) -> io::Result<Option<File>> {
         let path = self.file_path(name)?;
-        let file = self.within(PATIENCE, name, || OpenOptions::new().write(true).open(path));
+        let file = self.within(FILE_TIMEOUT, name, || OpenOptions::new().write(true).open(path));
         self.remove(name).map(|()| file.ok())
     }
 
@@ -286,7 +286,7 @@ impl Disk for FileDisk {
 
     fn open(&self, name: &str) -> io::Result<DiskFileHandle> {
         let (disk, owned, writes) = (self.clone(), name.to_owned(), !self.directory.read_only);
-        self.within(PATIENCE, name, move || {
+        self.within(FILE_TIMEOUT, name, move || {
             disk.open_file(&owned, OpenOptions::new().read(true).write(writes))
         })
     }

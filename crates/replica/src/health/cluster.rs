@@ -38,7 +38,7 @@ pub struct ClusterHealth {
 
 impl ClusterHealth {
     /// Returns whether a quorum of these voters is healthy and connected, and `keeps_up`.
-    pub(crate) fn has_quorum_of(
+    pub fn has_quorum_of(
         &self,
         voters: &BTreeSet<NodeId>,
         keeps_up: impl Fn(NodeId) -> bool,

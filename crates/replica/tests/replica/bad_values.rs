@@ -43,9 +43,9 @@ fn restart_with_corrupt_values(cluster: &mut Cluster, member: NodeId) {
     cluster.connect_all();
 }
 
-/// Returns a transaction that puts "held" if the key's value compares so with that of `b'a'`.
-fn compare(result: pb::compare::CompareResult) -> pb::TxnRequest {
-    let target_union = Some(pb::compare::TargetUnion::Value(value(b'a')));
+/// Returns a transaction that puts "held" if the key's value compares so with `given`.
+fn compare(result: pb::compare::CompareResult, given: Bytes) -> pb::TxnRequest {
+    let target_union = Some(pb::compare::TargetUnion::Value(given));
     let compare = pb::Compare {
         key: "key".into(),
         result: result as i32,
@@ -70,7 +70,7 @@ fn log_supplies_no_other_version_with_the_same_checksum() {
 #[test]
 fn replayed_compare_tells_a_lost_value_from_one_with_the_same_checksum() {
     let (mut cluster, member) = cluster_with(1, b"ab");
-    let txn = compare(pb::compare::CompareResult::NotEqual);
+    let txn = compare(pb::compare::CompareResult::NotEqual, value(b'a'));
     let check =
         cluster.life(member).published.view.value_check(&Command::Txn(replica::txn(txn.clone())));
     let orders = check.unwrap().check(&|| true).unwrap();
@@ -89,7 +89,7 @@ fn idle_leader_writes_a_checkpoint_for_a_member_that_cannot_decide_an_entry() {
     let (mut cluster, member) = cluster_with(3, b"ab");
     restart_with_corrupt_values(&mut cluster, member);
     // Without orders, as from an older release.
-    let (leader, txn) = (cluster.elect(), compare(pb::compare::CompareResult::Greater));
+    let (leader, txn) = (cluster.elect(), compare(pb::compare::CompareResult::Greater, "a".into()));
     cluster.propose(leader, Proposal::new(RequestKind::Txn, &txn));
     cluster.propose(leader, put("later", "value"));
     cluster.settle();

@@ -11,7 +11,6 @@ use crate::rpc::call::audit::Kind;
 use crate::rpc::call::status;
 use prost::Message as _;
 use proto::etcdserverpb as pb;
-use raft::NodeId;
 use replica::{Actor, FeatureLevel, Input, Member, MemberRefusal, Proposal, Reply, RequestKind};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -178,11 +177,11 @@ impl Shared {
         let _turn = tokio::time::timeout(timeout, self.member_change.lock())
             .await
             .map_err(|_| status::failed(&Reply::TimedOut, status::Access::Write))?;
-        // A disk that has just frozen in an idle cluster shows only in a write.
-        match change.change {
-            Some(Change::Remove(_)) => _ = self.test_cluster(Some(NodeId(change.member_id))).await,
-            Some(Change::Promote(_)) => _ = self.test_cluster(None).await,
-            _ => {}
+        if self.fails_test(&change).await {
+            return Err(status::failed(
+                &Reply::MembersChanged(Err(MemberRefusal::NoQuorum)),
+                status::Access::Write,
+            ));
         }
         loop {
             let proposal =

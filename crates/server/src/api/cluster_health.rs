@@ -8,9 +8,12 @@ use crate::node::threads::pending_requests;
 use proto::members::{HealthReport, HealthRequest, MemberHealth};
 use raft::{Index, NodeId};
 use replica::{Ailment, Input, ReadState, Reply};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
+use wire::log::MemberChange;
+use wire::log::member_change::Change;
 
 /// The RPCs of `raftkv.members.v1.ClusterHealth`.
 pub(super) const RPCS: &[Rpc] =
@@ -28,10 +31,26 @@ impl Shared {
         Ok(report(&state, since, self.needs_source(&state)))
     }
 
+    /// Returns whether the voters after a change seem to be a working quorum, but fail a test entry.
+    /// The leader judges by vitals, which do not show a fault that has just begun in an idle cluster.
+    pub(super) async fn fails_test(&self, change: &MemberChange) -> bool {
+        let mut voters: BTreeSet<NodeId> = self.published.load().membership.voters().collect();
+        let id = NodeId(change.member_id);
+        let leaving = match change.change {
+            Some(Change::Remove(_)) if voters.remove(&id) => Some(id),
+            Some(Change::Promote(_)) if voters.insert(id) => None,
+            _ => return false,
+        };
+        let since = self.test_cluster(leaving).await;
+        let state = self.published.load();
+        let works = |since| state.cluster_health(since).has_quorum_of(&voters, |_| true);
+        works(Index(0)) && !works(since)
+    }
+
     /// Commits a test entry, and waits until the members have reported it to each other. Returns an
     /// index that is not below the entry's, or one that no member reaches if it was not committed.
     /// It does not wait for a member that is `leaving`.
-    pub(super) async fn test_cluster(&self, leaving: Option<NodeId>) -> Index {
+    async fn test_cluster(&self, leaving: Option<NodeId>) -> Index {
         // The last space of a full disk is kept for elections.
         if self.ailment() == Some(Ailment::DiskFull) {
             return Index(u64::MAX);

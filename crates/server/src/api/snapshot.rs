@@ -70,7 +70,7 @@ impl Shared {
         };
         let (encoder, revision, hold) = responses.budget.on_reader(Length::Long, measure).await?;
         let bytes = encoder.database_bytes();
-        self.while_affordable(&hold, self.send_chunks(encoder, responses)).await?;
+        self.while_affordable(&hold, self.send_chunks(encoder, &hold, responses)).await?;
         info!(revision, bytes, took = ?start.elapsed(), "snapshot sent");
         Ok(())
     }
@@ -86,6 +86,7 @@ impl Shared {
     async fn send_chunks(
         &self,
         encoder: Box<Encoder>,
+        hold: &Hold,
         responses: &mut Responses,
     ) -> Result<(), Status> {
         let budget = Arc::clone(&responses.budget);
@@ -97,6 +98,7 @@ impl Shared {
         let mut next = encode(encoder);
         loop {
             let (chunk, encoder) = next.await;
+            hold.release_before(encoder.first_block());
             let chunk = chunk.map_err(status::unreadable)?;
             if chunk.is_empty() {
                 // Dropping the encoder may free compacted history, which takes time.

@@ -36,12 +36,12 @@ struct SlowCalls {
 }
 
 impl Deadlines {
-    /// Runs a call for the file `name`. It times out if it outlasts `patience` both before and after
+    /// Runs a call for the file `name`. It times out if it outlasts `timeout` both before and after
     /// `probe`, which waits while the whole disk is stalled: that is no fault of the file.
     pub(super) fn run<T: Send + 'static>(
         &self,
         name: &str,
-        (patience, probe): (Duration, &dyn Fn()),
+        (timeout, probe): (Duration, &dyn Fn()),
         call: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let timed_out = || io::Error::new(io::ErrorKind::TimedOut, "the file hangs");
@@ -62,7 +62,7 @@ impl Deadlines {
         helper.send(Box::new(job)).expect("a helper lives as long as its sender");
         let wait = || {
             let mut steps =
-                (0..).take_while(|step| STEP * *step < patience || STEP * *step < self.slowest());
+                (0..).take_while(|step| STEP * *step < timeout || STEP * *step < self.slowest());
             steps.find_map(|_| result.recv_timeout(STEP).ok())
         };
         let Some(result) = wait().or_else(|| {

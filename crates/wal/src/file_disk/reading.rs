@@ -14,22 +14,22 @@ use crate::disk::Disk;
 use crate::sector::BLOCK;
 
 /// Half the time after which a file counts as hanging.
-pub(super) const PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const FILE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same for a value, for which a client waits.
-const VALUE_PATIENCE: Duration = Duration::from_secs(1);
+const VALUE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl FileDisk {
     /// Runs a call that may hang. A directory that is only inspected has no deadlines.
     pub(super) fn within<T: Send + 'static>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         name: &str,
         call: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         if self.directory.read_only {
             return call();
         }
-        self.directory.deadlines.run(name, (patience, &|| drop(self.probe())), call)
+        self.directory.deadlines.run(name, (timeout, &|| drop(self.probe())), call)
     }
 
     /// Reads from a file that is not kept open.
@@ -48,7 +48,7 @@ impl FileDisk {
                     offset,
                 )
             };
-            piece.copy_from_slice(&self.within(VALUE_PATIENCE, name, read)?[..len]);
+            piece.copy_from_slice(&self.within(VALUE_TIMEOUT, name, read)?[..len]);
         }
         Ok(())
     }
@@ -63,7 +63,7 @@ impl FileDisk {
     ) -> io::Result<()> {
         let (file, len) = (Arc::clone(file), piece.len());
         piece.copy_from_slice(
-            &self.within(PATIENCE, name, move || read_aligned(&file, len, offset))?[..len],
+            &self.within(FILE_TIMEOUT, name, move || read_aligned(&file, len, offset))?[..len],
         );
         Ok(())
     }

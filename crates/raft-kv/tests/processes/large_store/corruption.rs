@@ -196,7 +196,8 @@ fn writes_that_kept_or_compared_lost_values_are_applied_again_alike() {
                 revision = connect(member).txn(txn).await.unwrap().header.unwrap().revision;
             }
         }
-        let compaction = pb::CompactionRequest { revision, physical: true }.encode_to_vec().into();
+        let compaction =
+            pb::CompactionRequest { revision: revision - 1, physical: true }.encode_to_vec().into();
         connect(member).call("/etcdserverpb.KV/Compact", compaction).await.unwrap();
         let before = hash(member, revision).await;
         member.kill();

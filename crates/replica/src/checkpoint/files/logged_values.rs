@@ -10,8 +10,6 @@ use wire::log::follow_change::Step;
 
 /// Bytes of the log that are read at once.
 const READ_BYTES: usize = 1 << 20;
-/// The checksum of every value that ends with its own CRC-32C.
-const CRC_RESIDUE: u32 = 0x4867_4bc7;
 
 /// The values in the log up to a checkpoint. Those of later entries are in memory.
 pub(super) struct LoggedValues<D: Disk> {
@@ -37,7 +35,7 @@ impl<D: Disk> LoggedValues<D> {
 
     /// Returns a value, unless the log lacks it or its checksum may stand for other bytes too.
     pub(super) fn find(&self, ValueRef { stub, key, .. }: &ValueRef) -> Option<Bytes> {
-        let class = stub.len.checked_ilog2().filter(|_| stub.crc != CRC_RESIDUE)?;
+        let class = stub.len.checked_ilog2().filter(|_| stub.is_distinctive())?;
         let puts = self.puts[class as usize].get_or_init(|| self.scan(class));
         let equal = &puts[puts.partition_point(|it| it.stub < *stub)
             ..puts.partition_point(|it| it.stub <= *stub)];

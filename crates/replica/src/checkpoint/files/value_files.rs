@@ -1,6 +1,5 @@
 //! The data files that have separate values, as the store reads them.
 
-use crate::checkpoint::files::loader::malformed;
 use crate::checkpoint::files::{
     check_file, damaged, data_name, in_file, read_data_file, read_unless_removed,
 };
@@ -102,7 +101,7 @@ pub(super) fn stored_versions<D: Disk>(
 ) -> io::Result<Vec<(ValueRef, i64)>> {
     let Some(section) = ValueFiles::new(disk.clone()).section(file) else { return Ok(Vec::new()) };
     store::stored_versions(read_blocks(disk, file, &mut Vec::new())?, reachable, section)
-        .map_err(malformed)
+        .map_err(|error| damaged(&error.to_string()))
 }
 
 /// Returns the hash of a file's blocks. The file's own checksums would mix them with values.

@@ -263,6 +263,7 @@ impl Cluster {
     }
 
     /// Handles inputs at one member, and then the results of the work that they cause.
+    /// Long because it stands in for each thread of a member.
     pub fn round(&mut self, member: NodeId, inputs: Vec<Input>) {
         let mut results = self.handle(member, inputs);
         while !results.is_empty() {

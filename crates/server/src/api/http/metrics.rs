@@ -107,7 +107,7 @@ impl Page {
         self.gauge("raftkv_values_unwritten_bytes", "Memory of the long values that wait for a checkpoint.", usage.unwritten);
         self.gauge("raftkv_values_lost", "Values that are corrupt here, and that no member has supplied.", view.cache().lost().len() as u64);
         self.counter("raftkv_value_disk_reads_total", "Long values that were read from the disk.", usage.disk_reads as f64);
-        self.counter("raftkv_values_fetched_total", "Corrupt values that a peer has supplied.", usage.fetched as f64);
+        self.counter("raftkv_values_fetched_total", "Unreadable values that a peer, an older file or the log has supplied.", usage.fetched as f64);
         self.counter("raftkv_value_read_failures_total", "Long values that could not be read.", usage.failed as f64);
     }
 

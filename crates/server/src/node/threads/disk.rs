@@ -116,9 +116,7 @@ fn write<D: Disk>(
         if first.is_some() {
             probe_at = Instant::now() + DISK_PROBE_INTERVAL;
         } else if Instant::now() >= probe_at {
-            let began = Instant::now();
-            writer.probe()?;
-            let _ = inbox.send(NodeEvent::Inputs(vec![Input::DiskProbed(began.elapsed())]).into());
+            probe(&writer, inbox)?;
             probe_at = Instant::now() + DISK_PROBE_INTERVAL;
         }
         for write in first.into_iter().chain(queue.try_iter()) {
@@ -151,6 +149,14 @@ fn write<D: Disk>(
             return Ok(());
         }
     }
+}
+
+/// Writes to an idle disk, and reports how long that took.
+fn probe<D: Disk>(writer: &DiskWriter<D>, inbox: &NodeInbox) -> io::Result<()> {
+    let began = Instant::now();
+    writer.probe()?;
+    let _ = inbox.send(NodeEvent::Inputs(vec![Input::DiskProbed(began.elapsed())]).into());
+    Ok(())
 }
 
 fn read<D: Disk>(
