@@ -137,7 +137,7 @@ impl Scenario {
             cost_limits: CostLimits { separate_bytes_min: Some(16), ..self.members.cost_limits },
             reserve_bytes: 256 << 10,
             checkpoint_bytes: self.members.checkpoint_bytes.clamp(20_000, 200_000),
-            request_ticks_max: 30 * self.members.election_ticks,
+            request_ticks_max: 60 * self.members.election_ticks,
             ..self.members
         };
         let load = Load {

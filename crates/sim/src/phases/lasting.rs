@@ -87,7 +87,11 @@ impl Cluster {
         const VALUE_BYTES: u64 = 60_000;
         self.is_loaded = false;
         let serving = self.gets_done_by_majority();
-        let via = self.faults.rng.pick(&serving);
+        // Either end of a missing link may lose its leader at any time.
+        let is_linked =
+            |id: &NodeId| self.ids().iter().all(|peer| !self.network.is_cut((*id, *peer)));
+        let linked = Vec::from_iter(serving.iter().copied().filter(is_linked));
+        let via = self.faults.rng.pick(&linked);
         self.must_do(via, &put(KEY, vec![b'v'; VALUE_BYTES as usize]));
         let are_all = self.faults.rng.one_in(2);
         for id in serving.iter().filter(|id| are_all || **id == via) {
