@@ -6,7 +6,7 @@
 //! eviction can starve it.
 //!
 //! A committed command does without a value whose file is bad. A version that keeps it is missing too,
-//! until a copy is found. A compare is decided by the checksum, or by the [`Orders`] in its entry.
+//! until a copy is found. A compare is decided by the [`Orders`] in its entry.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -104,7 +104,12 @@ impl CommandValues {
         let stub = record.stub().expect("the value is separate");
         let pair = (record, stub, &given[..]);
         let order = match self.read(value) {
-            Err(error) if self.does_without(&error) => return self.orders.get(pair).ok_or(error),
+            Err(error) if self.does_without(&error) => {
+                // While a copy may exist, this member can wait for it, or for a peer's checkpoint.
+                let inferred =
+                    || self.orders.infer(pair).filter(|_| error.error == ReadError::Lost);
+                return self.orders.get(pair).or_else(inferred).ok_or(error);
+            }
             read => read?.cmp(given),
         };
         if self.stage == Stage::Proposing
@@ -183,6 +188,11 @@ impl ValueRequest {
         }
     }
 
+    /// Returns the result of [`ValueRequest::check`], if all values were in memory.
+    pub fn known_orders(&self) -> Option<&Orders> {
+        Some(&self.0.2).filter(|orders| !orders.is_empty())
+    }
+
     /// Reads a command's values before it is proposed, and returns the orders for its entry. Other writes
     /// may come first, so this covers every compare and kept value in every branch.
     ///
@@ -202,12 +212,16 @@ impl View {
     /// Returns the request that [checks](ValueRequest::check) a well-formed command, unless all
     /// values that it may need are known to be in memory, and it has no orders. Never waits.
     pub fn value_check(&self, command: &Command) -> Option<ValueRequest> {
-        let is_needed = self.history.sizes().separate > 0
-            && command.needs_values()
-            && !self
-                .orders_of(command, Source::Memory, &|| true)
-                .is_ok_and(|orders| orders.is_empty());
-        is_needed.then(|| ValueRequest::new(self.clone(), command.clone()))
+        if self.history.sizes().separate == 0 || !command.needs_values() {
+            return None;
+        }
+        match self.orders_of(command, Source::Memory, &|| true) {
+            Ok(orders) if orders.is_empty() => None,
+            found => Some(
+                ValueRequest::new(self.clone(), command.clone())
+                    .with_orders(found.unwrap_or_default()),
+            ),
+        }
     }
 
     /// Returns whether the store has separate values, or a command may add some. This is the same at

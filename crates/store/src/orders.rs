@@ -1,4 +1,4 @@
-//! The results of a transaction's compares that the checksums of the stored values do not show.
+//! The results of a transaction's compares that need the bytes of stored values.
 //!
 //! The member that takes the transaction finds them, and they travel in its entry. So the entry can be
 //! applied again, with the same outcome, after such a value has become unreadable.
@@ -13,6 +13,9 @@ use crate::record::Record;
 
 /// Maximum number of orders of one transaction: 1 MiB of its entry.
 const ORDERS_MAX: usize = 1 << 17;
+/// The bits of an order that are those of its version's revision. The others are a hash.
+const REVISION_BITS: u64 = (1 << 24) - 1;
+const ORDERINGS: [Ordering; 3] = [Ordering::Less, Ordering::Equal, Ordering::Greater];
 
 /// For some stored values and operands, how they compare.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,31 +42,35 @@ impl Orders {
         self.0.is_empty()
     }
 
-    /// Notes the order of a pair, unless the checksums show it.
-    pub(crate) fn insert(&mut self, pair @ (_, stub, _): Pair<'_>, order: Ordering) {
-        if self.0.len() < ORDERS_MAX && (order.is_ne() || !stub.is_distinctive()) {
+    pub(crate) fn insert(&mut self, pair: Pair<'_>, order: Ordering) {
+        if self.0.len() < ORDERS_MAX {
             self.0.insert(word(pair, order));
         }
     }
 
-    /// Returns the noted order of a pair, or else equality if the checksums are equal.
-    pub(crate) fn get(&self, pair @ (_, stub, given): Pair<'_>) -> Option<Ordering> {
-        let noted = [Ordering::Less, Ordering::Equal, Ordering::Greater]
-            .into_iter()
-            .find(|order| self.0.contains(&word(pair, *order)));
-        noted.or_else(|| (stub.is_distinctive() && stub.matches(given)).then_some(Ordering::Equal))
+    /// Returns the order that was noted for this version.
+    pub(crate) fn get(&self, pair: Pair<'_>) -> Option<Ordering> {
+        ORDERINGS.into_iter().find(|order| self.0.contains(&word(pair, *order)))
+    }
+
+    /// Returns the order if bytes with the same length and checksum are equal: those of the operand,
+    /// or of another version. That is false for values that contain their own CRC, so it is the last resort.
+    pub(crate) fn infer(&self, pair @ (_, stub, given): Pair<'_>) -> Option<Ordering> {
+        let is_noted =
+            |word: u64| self.0.range(word & !REVISION_BITS..=word | REVISION_BITS).next().is_some();
+        let noted = ORDERINGS.into_iter().find(|order| is_noted(word(pair, *order)));
+        noted.or_else(|| stub.matches(given).then_some(Ordering::Equal))
     }
 }
 
 fn word((record, stub, given): Pair<'_>, order: Ordering) -> u64 {
     let deciding = &given[..given.len().min(stub.len as usize + 1)];
     let mut hasher = Hasher::new(u64::from(stub.len) << 32 | u64::from(stub.crc));
-    // The revision counts only if it must, because a put that keeps the value changes it.
-    hasher.word(if stub.is_distinctive() { 0 } else { record.mod_revision.cast_unsigned() });
     hasher
         .word(record.key.len() as u64)
         .bytes(record.key)
         .word(deciding.len() as u64)
         .bytes(deciding);
-    hasher.word((order as i64 + 1).cast_unsigned()).finish()
+    let hash = hasher.word((order as i64 + 1).cast_unsigned()).finish();
+    hash & !REVISION_BITS | record.mod_revision.cast_unsigned() & REVISION_BITS
 }

@@ -69,19 +69,37 @@ impl Checkpoint {
 }
 
 impl Remainder {
+    /// Returns the address of the first record after the checkpoint.
+    pub fn end(&self) -> u64 {
+        Address::new(self.next_block, self.record_ends.len() as u64).0
+    }
+
     /// Returns the key and the revision of each lost value.
     pub fn lost_versions(&self) -> Vec<(Bytes, i64)> {
-        let version = |at: Address| {
-            let end = *self.record_ends.get(at.index())?;
-            let start = at.index().checked_sub(1).map_or(0, |before| self.record_ends[before]);
-            let bytes = self
-                .records
-                .get(start as usize..end as usize)
-                .filter(|it| record::is_valid(at, it))?;
-            let record = Record::read(at, bytes, Home::Nowhere);
-            Some((Bytes::copy_from_slice(record.key), record.mod_revision))
+        let lost = self.records().filter(|it| self.lost.contains(&it.at.0));
+        lost.map(|it| (Bytes::copy_from_slice(it.key), it.mod_revision)).collect()
+    }
+
+    /// Returns the separate values that it has, by address.
+    pub fn separate_values(&self) -> Vec<(u64, Bytes)> {
+        let mut values = self.values.clone();
+        let take = |record: Record<'_>| {
+            let stub = record.stub()?;
+            let value = values.split_to(values.len().min(stub.len as usize));
+            stub.matches(&value).then_some((record.at.0, value))
         };
-        self.lost.iter().copied().map(Address).filter_map(version).collect()
+        self.records().filter_map(take).collect()
+    }
+
+    fn records(&self) -> impl Iterator<Item = Record<'_>> {
+        let bounds = [&0].into_iter().chain(&self.record_ends).zip(&self.record_ends);
+        bounds.zip(0..).map_while(|((start, end), index)| {
+            let (at, bytes) = (
+                Address::new(self.next_block, index),
+                self.records.get(*start as usize..*end as usize)?,
+            );
+            record::is_valid(at, bytes).then(|| Record::read(at, bytes, Home::Nowhere))
+        })
     }
 }
 

@@ -18,8 +18,8 @@ pub trait Peers: Send + Sync {
 
 /// The member's own older files, and its log.
 pub trait LocalCopies: Peers {
-    /// Returns a value from the entry that wrote it.
-    fn find_in_log(&self, value: &ValueRef) -> Option<Bytes>;
+    /// Returns a value from the entry that wrote it to the record at `address`.
+    fn find_in_log(&self, value: &ValueRef, address: u64) -> Option<Bytes>;
 }
 
 /// A value, and the result of its read so far.
@@ -39,7 +39,8 @@ pub(crate) fn search(cache: &Cache, wanted: &mut [Wanted<'_>], purpose: Purpose)
         }
     }
     for (value, found) in wanted.iter_mut().filter(|(_, found)| found.is_err()) {
-        **found = match local.as_ref().and_then(|it| it.find_in_log(value)) {
+        let address = cache.source_of(value.address).unwrap_or(value.address);
+        **found = match local.as_ref().and_then(|it| it.find_in_log(value, address)) {
             Some(bytes) if value.stub.matches(&bytes) => Ok(bytes),
             _ if **found != Err(ReadError::Corrupt) || !have_peers_responded => continue,
             _ if have_files_responded => Err(ReadError::Lost),

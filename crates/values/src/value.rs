@@ -128,12 +128,6 @@ impl Stub {
         Stub { len: value.len() as u32, crc: crc32c::crc32c(value) }
     }
 
-    /// Returns false for the checksum of every value that ends with its own CRC-32C. It still detects
-    /// corruption, but does not tell such values apart.
-    pub fn is_distinctive(self) -> bool {
-        self.crc != 0x4867_4bc7
-    }
-
     /// Returns false if these bytes are certainly not the value.
     pub fn matches(self, bytes: &[u8]) -> bool {
         bytes.len() == self.len as usize && crc32c::crc32c(bytes) == self.crc

@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::outbox::Outbox;
 use crate::reply::{AlarmKind, Reply, RequestId};
 use crate::space::disk::DiskLevel;
-use crate::space::growth::{kept_bytes, quota_bytes};
+use crate::space::growth::{kept_bytes, kept_bytes_max, quota_bytes};
 use crate::space::quota::Quota;
 use crate::state::entry::{Header, Proposal};
 use crate::state::feature_level::FeatureLevel;
@@ -51,7 +51,7 @@ impl Replica {
         let Context { proposals, state, .. } = &mut self.context;
         let share = free / state.member_list().all.len().max(1) as u64;
         proposals.take_waiting(leader, term, |write, (writes, bytes)| {
-            let kept = kept_bytes(write, state.store().as_view());
+            let kept = kept_bytes_max(write, state.store().as_view());
             let all = (bytes + write.bytes()) as u64 + kept + (writes as u64 + 1) * PUT_QUOTA_BYTES;
             (!is_short && (writes == 0 || all < share) || !adds_data(write))
                 .then_some(kept as usize)

@@ -30,7 +30,7 @@ pub(crate) struct Proposals {
     /// Proposed or forwarded, by sequence; so their terms never go back.
     pending: BTreeMap<u64, Pending>,
     pending_bytes: usize,
-    /// Bytes of the stored values that `pending` keep. They count in each window.
+    /// Bytes of the stored values that `pending` may keep. They count in `disk_window`.
     kept_bytes: usize,
     /// How many of `pending` nobody waits for.
     abandoned: usize,
@@ -83,7 +83,7 @@ pub(crate) struct Pending {
     /// The write itself, in case it has to be proposed again.
     kind: RequestKind,
     encoded: Bytes,
-    /// Bytes of the stored values that it keeps.
+    /// Bytes of the stored values that it may keep.
     kept: usize,
 }
 
@@ -146,7 +146,7 @@ impl Proposals {
 
     /// Whether this leader is to be given something now.
     pub(crate) fn is_waiting(&self, leader: NodeId, term: Term) -> bool {
-        let has_room = self.pending_bytes + self.kept_bytes < self.window_of(leader);
+        let has_room = self.pending_bytes < self.window_of(leader);
         !self.waiting.is_empty() && has_room && self.refused_by != Some((leader, term))
     }
 
@@ -154,7 +154,7 @@ impl Proposals {
     /// decides about them.
     ///
     /// `admit` gets each write, and the number and the bytes of those in flight. It returns the bytes
-    /// that the write keeps, or `None` if it must wait.
+    /// that the write may keep, or `None` if it must wait.
     pub(crate) fn take_waiting(
         &mut self,
         leader: NodeId,
@@ -165,7 +165,7 @@ impl Proposals {
         assert!(self.leadership == Some(leadership), "only who leads is given something");
         let mut taken = Vec::new();
         while let bytes = self.pending_bytes + self.kept_bytes
-            && bytes < self.window_of(leader)
+            && self.pending_bytes < self.window_of(leader)
             && let Some(kept) = self.first().and_then(|it| admit(it, (self.pending.len(), bytes)))
             && let Some(Waiting { request, deadline, proposal, .. }) = self.pop()
         {
@@ -196,7 +196,8 @@ impl Proposals {
     }
 
     fn window_of(&self, leader: NodeId) -> usize {
-        self.disk_window.min(if leader == self.member { self.own_window } else { self.window })
+        let on_disk = self.disk_window.saturating_sub(self.kept_bytes);
+        on_disk.min(if leader == self.member { self.own_window } else { self.window })
     }
 
     /// Sets the bytes of writes in flight for which this leader's log has room.

@@ -4,7 +4,7 @@ use crate::state::entry::Proposal;
 use crate::state::kind::RequestKind;
 use bytes::Bytes;
 use proto::fields;
-use store::View;
+use store::{Command, CostLimits, View};
 use wire::log::follow_change::Step;
 
 /// Returns the bytes that a request counts against the quota, without the values that it keeps; 0 if
@@ -17,8 +17,22 @@ pub(crate) fn quota_bytes(kind: RequestKind, request: &[u8]) -> u64 {
     }
 }
 
-/// Returns the bytes of the stored values that a write keeps. Decodes only a write that may keep any.
+/// Returns the bytes of the stored values that a write keeps.
 pub(crate) fn kept_bytes(write: &Proposal, view: &View) -> u64 {
+    decode_if_keeping(write).map_or(0, |command| view.kept_bytes(&command))
+}
+
+/// Returns the bytes that it may keep once it is applied. Writes that this member has not seen yet
+/// may have made each value as long as a request can be by default.
+pub(crate) fn kept_bytes_max(write: &Proposal, view: &View) -> u64 {
+    const VALUE_BYTES_MAX: u64 = 1536 << 10;
+    let Some(command) = decode_if_keeping(write) else { return 0 };
+    let values = command.puts().filter(|put| put.ignore_value).count() as u64;
+    view.kept_bytes(&command).max(CostLimits::KEPT_BYTES_MAX.min(values * VALUE_BYTES_MAX))
+}
+
+/// Decodes a write, unless a glance at its fields shows that it keeps no value.
+fn decode_if_keeping(write: &Proposal) -> Option<Command> {
     // The numbers of `ignore_value`, of `request_put` and `request_txn`, and of the branches.
     let in_put = |put: &[u8]| fields(put).any(|(number, _)| number == 5);
     let in_op = |op: &[u8]| fields(op).any(|(number, it)| number == 2 && in_put(it) || number == 4);
@@ -29,11 +43,5 @@ pub(crate) fn kept_bytes(write: &Proposal, view: &View) -> u64 {
         }
         _ => false,
     };
-    if !may_keep {
-        return 0;
-    }
-    write
-        .kind()
-        .decode_command(Bytes::copy_from_slice(write.request()))
-        .map_or(0, |it| view.kept_bytes(&it))
+    may_keep.then(|| write.kind().decode_command(Bytes::copy_from_slice(write.request())))?.ok()
 }

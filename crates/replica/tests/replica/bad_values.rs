@@ -7,11 +7,11 @@ use raft::NodeId;
 use replica::{FeatureLevel, Input, Proposal, RequestKind};
 use store::{Command, Purpose, ReadError, Stub};
 
-/// Returns a value that fills a block. It ends with its own CRC, so all have the same checksum.
+/// Returns a value that fills a block. It contains its own CRC, so all have the same checksum.
 fn value(byte: u8) -> Bytes {
     let mut value = vec![byte; 300_000];
     value.extend(Stub::of(&value).crc.to_le_bytes());
-    value.into()
+    [b"header", &value[..]].concat().into()
 }
 
 /// Returns a cluster that has put these values to one key, and a member that has them in a file.
@@ -96,4 +96,19 @@ fn idle_leader_writes_a_checkpoint_for_a_member_that_cannot_decide_an_entry() {
     assert!(cluster.get(member, "later").is_none());
     cluster.tick(150);
     assert!(cluster.get(member, "held").is_some() && cluster.get(member, "later").is_some());
+}
+
+#[test]
+fn cut_log_supplies_a_value_that_was_written_after_the_older_checkpoint() {
+    let (mut cluster, member) = cluster_with(1, b"ab");
+    let (value, checkpoints) = ("v".repeat(300_000), cluster.digests.len());
+    cluster.checkpoint_bytes.insert(member, 100_000);
+    cluster.crash(member, || true);
+    cluster.start(member);
+    cluster.elect();
+    cluster.put(member, "new", &value);
+    cluster.tick(2);
+    assert_eq!(cluster.digests.len(), checkpoints + 1);
+    restart_with_corrupt_values(&mut cluster, member);
+    assert!(cluster.get(member, "new").unwrap().value.read(Purpose::Get).unwrap() == value);
 }

@@ -502,7 +502,9 @@ fn concurrent_writes_stay_within_the_quota_whether_they_send_or_keep_their_value
     for (ignore_value, members) in [(true, 1), (false, 1), (true, 3)] {
         let (mut cluster, leader) = cluster_with(3, QUOTA, usize::MAX);
         let value = "v".repeat(5000);
-        assert!(is_applied(&write(&mut cluster, leader, put("key", &value))));
+        assert!(is_applied(&write(&mut cluster, leader, put("key", "short"))));
+        // No member has applied this yet when it judges the others.
+        cluster.propose(leader, put("key", &value));
         let value = if ignore_value { Bytes::new() } else { value.into() };
         let request = proto::etcdserverpb::PutRequest {
             key: "key".into(),

@@ -75,12 +75,15 @@ pub(super) fn after_check(
     propose: impl FnOnce(&Arc<Shared>, Call, Result<Proposal, Status>) + Send + 'static,
 ) {
     let Some(check) = check else { return propose(service, call, proposal) };
+    let level = service.published.load().cluster.feature_level;
+    if let Some(orders) = check.known_orders() {
+        return propose(service, call, proposal.map(|it| it.with_orders(orders, level)));
+    }
     let checked = call.budget.on_disk(Purpose::Scan, move |is_wanted| {
         check.check(is_wanted).map_err(|it| status::refused(&it))
     });
     let service = Arc::clone(service);
     call.after(checked, move |call, orders| {
-        let level = service.published.load().cluster.feature_level;
         propose(&service, call, proposal.map(|it| it.with_orders(&orders, level)));
     });
 }

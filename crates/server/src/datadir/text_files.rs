@@ -35,7 +35,7 @@ pub(super) const TEXT_FILES: [&str; 3] = [MEMBERS, UNFINISHED, ADVERTISED];
 /// # Errors
 /// When the file is damaged or cannot be read.
 pub fn read_members(path: &Path) -> io::Result<Option<Cluster>> {
-    match fs::read(path.join(MEMBERS)) {
+    match read(path, MEMBERS) {
         Ok(bytes) => decode(&String::from_utf8_lossy(&bytes)).map(Some).ok_or_else(|| {
             io::Error::new(io::ErrorKind::InvalidData, format!("{MEMBERS} is corrupt"))
         }),
@@ -44,9 +44,14 @@ pub fn read_members(path: &Path) -> io::Result<Option<Cluster>> {
     }
 }
 
+/// Reads a file, and fails if it hangs.
+fn read(path: &Path, name: &str) -> io::Result<Vec<u8>> {
+    wal::FileDisk::open_read_only(path)?.read_file(name)
+}
+
 /// Reads the peer URLs that an earlier start recorded, if it did.
 pub fn read_advertised(path: &Path) -> Option<Vec<Url>> {
-    let bytes = fs::read(path.join(ADVERTISED)).ok()?;
+    let bytes = read(path, ADVERTISED).ok()?;
     let text = String::from_utf8_lossy(&bytes);
     let urls = text.strip_prefix(ADVERTISED_TITLE).and_then(|urls| Url::parse_list(urls).ok());
     Some(urls.unwrap_or_default())
@@ -71,7 +76,7 @@ pub fn write_advertised(path: &Path, urls: &[Url]) -> io::Result<()> {
 /// The system's error.
 pub fn write_members(path: &Path, cluster: &Cluster) -> io::Result<()> {
     let text = encode(cluster);
-    if fs::read_to_string(path.join(MEMBERS)).is_ok_and(|kept| kept == text) {
+    if read(path, MEMBERS).is_ok_and(|kept| kept == text.as_bytes()) {
         return Ok(());
     }
     let unfinished = path.join(UNFINISHED);

@@ -19,17 +19,25 @@ pub(super) const FILE_TIMEOUT: Duration = Duration::from_secs(5);
 const VALUE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl FileDisk {
-    /// Runs a call that may hang. A directory that is only inspected has no deadlines.
+    /// Runs a call that may hang.
     pub(super) fn within<T: Send + 'static>(
         &self,
         timeout: Duration,
         name: &str,
         call: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        if self.directory.read_only {
-            return call();
-        }
-        self.directory.deadlines.run(name, (timeout, &|| drop(self.probe())), call)
+        let probe =
+            || drop(if self.directory.read_only { self.sync_directory() } else { self.probe() });
+        self.directory.deadlines.run(name, (timeout, &probe), call)
+    }
+
+    /// Reads a short file of the directory as a whole.
+    ///
+    /// # Errors
+    /// The disk's, and [`io::ErrorKind::TimedOut`] if the file hangs.
+    pub fn read_file(&self, name: &str) -> io::Result<Vec<u8>> {
+        let path = self.file_path(name)?;
+        self.within(FILE_TIMEOUT, name, || std::fs::read(path))
     }
 
     /// Reads from a file that is not kept open.

@@ -15,8 +15,8 @@ struct Copies<D: Disk> {
     disk: D,
     /// The origins of lost values, and the files that only the older checkpoint has.
     files: Vec<DataFile>,
-    /// The lost values that are in memory, by address.
-    unwritten: BTreeMap<u64, Bytes>,
+    /// The values of the manifests, and the lost ones that no file has, by address.
+    in_memory: BTreeMap<u64, Bytes>,
     log: Option<LoggedValues<D>>,
 }
 
@@ -28,6 +28,15 @@ impl<D: Disk> CheckpointFiles<D> {
         let lost: Vec<u64> = manifest::lost(newest).collect();
         let wanted = self.with_sources(&lost);
         self.unwritten_lost.retain(|address, _| wanted.contains(address));
+        let mut in_memory = self.unwritten_lost.clone();
+        for kept in &self.kept {
+            if let Some(remainder) = kept.store.as_ref().map(manifest::remainder) {
+                self.ends.insert(kept.index, remainder.end());
+                in_memory.extend(remainder.separate_values());
+            }
+        }
+        let log = self.log_check.as_ref().map(|it| it.log.clone());
+        self.ends.retain(|index, _| log.as_ref().is_none_or(|log| *index >= log.first_index() - 1));
         let current: BTreeSet<u64> = newest.files.iter().map(|file| file.digest).collect();
         let older = older
             .iter()
@@ -36,8 +45,8 @@ impl<D: Disk> CheckpointFiles<D> {
         let copies = Copies {
             disk: self.disk.clone(),
             files: manifest::origins(newest).chain(older).cloned().collect(),
-            unwritten: self.unwritten_lost.clone(),
-            log: self.log_check.as_ref().map(|it| LoggedValues::new(it.log.clone(), newest.index)),
+            in_memory,
+            log: log.map(|log| LoggedValues::new(log, self.ends.clone())),
         };
         self.cache().set_lost(lost, Arc::new(copies));
     }
@@ -106,15 +115,15 @@ impl<D: Disk> Peers for Copies<D> {
         let has_block =
             |file: &&DataFile| addresses.iter().any(|at| file.blocks.contains(&block_of(*at)));
         let in_memory =
-            addresses.iter().filter_map(|at| Some((*at, self.unwritten.get(at)?.clone())));
+            addresses.iter().filter_map(|at| Some((*at, self.in_memory.get(at)?.clone())));
         let in_files = self.files.iter().filter(has_block).map(|file| self.read(file, addresses));
         Box::new([Some(in_memory.collect())].into_iter().chain(in_files))
     }
 }
 
 impl<D: Disk> LocalCopies for Copies<D> {
-    fn find_in_log(&self, value: &ValueRef) -> Option<Bytes> {
-        self.log.as_ref()?.find(value)
+    fn find_in_log(&self, value: &ValueRef, address: u64) -> Option<Bytes> {
+        self.log.as_ref()?.find(value, address)
     }
 }
 

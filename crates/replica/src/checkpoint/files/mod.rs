@@ -85,6 +85,8 @@ pub struct CheckpointFiles<D: Disk> {
     moved: Vec<u64>,
     /// The values that a received checkpoint lacks, and that this member had only in memory, by address.
     unwritten_lost: BTreeMap<u64, bytes::Bytes>,
+    /// The address of the first record after each checkpoint that is within the log, by index.
+    ends: BTreeMap<u64, u64>,
 }
 
 /// The checkpoints in a member's directory, what was made of the newest that can be read, and a line for each that cannot.
@@ -128,6 +130,7 @@ impl<D: Disk> CheckpointFiles<D> {
             spares_views: true,
             moved: Vec::new(),
             unwritten_lost: BTreeMap::new(),
+            ends: [(0, 0)].into(),
             disk,
             cluster,
             file_bytes,
@@ -501,7 +504,9 @@ pub(crate) fn in_file(name: &str, error: &io::Error) -> io::Error {
     } else {
         error.kind()
     };
-    io::Error::new(kind, format!("{name}: {error}"))
+    let is_denied = kind == io::ErrorKind::PermissionDenied && error.raw_os_error().is_some();
+    let advice = if is_denied { "; first check the file's owner and mode" } else { "" };
+    io::Error::new(kind, format!("{name}: {error}{advice}"))
 }
 
 /// Returns the digest of the first data file that a line names, as [`in_file`] and [`missing`] do.

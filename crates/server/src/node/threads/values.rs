@@ -46,7 +46,8 @@ fn read(requests: &Receiver<ValueWork>, inbox: &NodeInbox) {
         let values = request.read().inspect_err(|error| {
             if reported.replace(entry) != Some(entry) {
                 error!(
-                    %error,
+                    key = %error.key[..error.key.len().min(256)].escape_ascii(),
+                    cause = ?error.error,
                     entry = entry.0,
                     "cannot apply the next entry; retrying, and waiting for a peer's checkpoint. If \
                      no member can apply it, restore a backup"

@@ -24,7 +24,7 @@ impl Cluster {
         let (ids, value) =
             (self.faults.shuffled(&self.ids()), Bytes::from("corrupt ".repeat(2100)));
         let (victim, via) = (ids[0], ids[ids.len() - 1]);
-        let segment = self.stores_in_file(victim, &value);
+        self.stores_in_file(victim, &value);
         self.faults.hold_down([victim].into());
         if via != victim {
             self.crash(victim);
@@ -42,7 +42,7 @@ impl Cluster {
         if self.faults.rng.one_in(2) {
             self.compacts(via);
         }
-        let has_copy = via != victim || self.log_has(victim, segment);
+        let has_copy = via != victim || self.has_whole_log(victim);
         if via == victim {
             self.crash(victim);
         }
@@ -62,7 +62,7 @@ impl Cluster {
         let (ids, value) =
             (self.faults.shuffled(&self.ids()), Bytes::from("unreadable ".repeat(1500)));
         let (victim, disk) = (ids[0], self.machine(ids[0]).disk.clone());
-        let segment = self.stores_in_file(victim, &value);
+        self.stores_in_file(victim, &value);
         let name = match self.faults.rng.pick(&[
             DATA_SUFFIX,
             DATA_SUFFIX,
@@ -77,7 +77,7 @@ impl Cluster {
         let name = name.expect("a member with a checkpoint has such a file");
         disk.make_unreadable(&name, self.faults.rng.pick(&ERRORS));
         self.machine(victim).has_lost_file = true;
-        let has_copy = ids.len() > 1 || self.log_has(victim, segment);
+        let has_copy = ids.len() > 1 || self.has_whole_log(victim);
         if ids.len() > 1 && self.faults.rng.one_in(3) {
             self.crash(victim);
         }
@@ -91,10 +91,8 @@ impl Cluster {
         }
     }
 
-    /// Has a member write a value to a data file, and at times cut its log beyond that write. Returns
-    /// the oldest segment that may have the write.
-    fn stores_in_file(&mut self, id: NodeId, value: &Bytes) -> u64 {
-        let segment = self.machine(id).newest_segment;
+    /// Has a member write a value to a data file, and at times cut its log beyond that write.
+    fn stores_in_file(&mut self, id: NodeId, value: &Bytes) {
         self.must_do(id, &put(PRECIOUS, value.clone()));
         if self.faults.rng.one_in(2) {
             self.must_do(id, &put(KEY, vec![b'.'; self.scenario.members.segment_bytes as usize]));
@@ -103,13 +101,12 @@ impl Cluster {
         self.push(id, Input::Defragment { request });
         let is_done = |cluster: &Cluster| !cluster.requests.pending.contains_key(&request);
         self.wait_for(self.good_time(), is_done, "a checkpoint is written");
-        segment
     }
 
-    /// Returns whether a member's log has a segment, and no load will cut it.
-    fn log_has(&self, id: NodeId, segment: u64) -> bool {
+    /// Returns whether a member's log was never cut, and no load will cut it.
+    fn has_whole_log(&self, id: NodeId) -> bool {
         !self.is_loaded
-            && self.process(id).is_some_and(|it| it.writer.storage().segment_numbers().0 <= segment)
+            && self.process(id).is_some_and(|it| it.writer.storage().segment_numbers().0 <= 1)
     }
 
     /// Checks that a member serves, and that it has the value again unless no copy is left.
