@@ -263,7 +263,6 @@ impl Cluster {
     }
 
     /// Handles inputs at one member, and then the results of the work that they cause.
-    /// Long because it stands in for each thread of a member.
     pub fn round(&mut self, member: NodeId, inputs: Vec<Input>) {
         let mut results = self.handle(member, inputs);
         while !results.is_empty() {
@@ -272,6 +271,8 @@ impl Cluster {
     }
 
     /// One round at one member. ReadState first, then answers, as a driver must.
+    ///
+    /// Long because it stands in for each thread of a member.
     fn handle(&mut self, member: NodeId, inputs: Vec<Input>) -> Vec<Input> {
         // A member that was added need not be there yet.
         let life = self.slots.get_mut(&member).and_then(|slot| slot.life.as_mut());
