@@ -28,7 +28,9 @@ impl Replica {
             Ok(alarm) => (alarm.unwrap_or(proposal), self.context.deadline()),
             Err(kind) => return self.context.reply(outbox, request, Reply::Alarmed(kind)),
         };
-        if self.space.disk.level() == DiskLevel::Short && !adds_data(&proposal) {
+        // Deletes and compactions pass the puts that wait for space.
+        let frees_space = proposal.kind().is_of_store() && !adds_data(&proposal);
+        if frees_space && self.space.disk.level() == DiskLevel::Short {
             self.context.proposals.push_first(request, proposal, deadline);
         } else {
             self.context.proposals.push(request, proposal, deadline);
