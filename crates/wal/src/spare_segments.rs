@@ -12,6 +12,7 @@ use std::sync::Arc;
 use crate::block_buffer::BlockBuffer;
 use crate::disk::{Disk, DiskFile};
 use crate::file_check::check_segment;
+use crate::sector::BLOCK;
 use crate::segment;
 
 /// Maximum bytes behind the last batch of a segment whose file is kept. They are filled with zeros when it is used
@@ -87,6 +88,11 @@ impl<F: DiskFile> SpareSegments<F> {
         let spare = self.files.remove(at);
         // The name of a file that was replaced would lead the next start to the wrong content.
         if check_segment(disk, spare.number, &spare.file, len).is_err() {
+            return Ok(None);
+        }
+        // Nothing else reads a released file, so it may have become unreadable unnoticed.
+        if spare.file.read_once_at(&mut BlockBuffer::zeroed(BLOCK), 0).is_err() {
+            let _ = disk.remove_in_background(&segment::name(spare.number));
             return Ok(None);
         }
         // Behind the last batch may stand what an even earlier segment left, and a segment knows of one only. The
