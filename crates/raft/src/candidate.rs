@@ -137,7 +137,7 @@ impl Candidate {
     /// says nothing of this one (see scripts/incarnation_vote_for_lost_log_ignored).
     pub(crate) fn on_vote_reply(
         &mut self,
-        core: &Core,
+        core: &mut Core,
         from: NodeId,
         granted: bool,
         last: Position,
@@ -146,6 +146,9 @@ impl Candidate {
         let is_for_us = (last, candidate) == (core.log.last(), core.incarnation);
         if !is_for_us {
             return Transition::Stay;
+        }
+        if !granted && !core.config.pre_vote {
+            core.back_off();
         }
         self.count_vote(core, from, granted)
     }

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
-/// Maximum number of times that late votes double the election timeout.
+/// Maximum number of times that the election timeout doubles.
 const DOUBLINGS_MAX: u32 = 5;
 
 /// The state that a member has in every role.
@@ -47,7 +47,7 @@ pub(crate) struct Core {
     pub(crate) is_apply_paused: bool,
     /// Whether entries for the state machine are being read from disk.
     applying_from_disk: bool,
-    /// The term in which a late vote last arrived, and the doublings of the election timeout.
+    /// The term in which the election timeout last doubled, and the number of doublings.
     back_off: (Term, u32),
     rng: u64,
     pub(crate) dropped: u64,
@@ -231,11 +231,11 @@ impl Core {
         }
     }
 
-    /// Notes a vote that has arrived after its term. Without pre-votes nothing else shows a slow disk,
-    /// so the election timeout doubles, once a term, until there is a leader.
-    pub(crate) fn note_late_vote(&mut self) {
+    /// Doubles the election timeout, once a term, until a leader commits. Elections that end each other,
+    /// as after a split vote or without pre-votes, thus come to last longer than any slow write.
+    pub(crate) fn back_off(&mut self) {
         let (term, doublings) = (self.hard_state.term, self.doublings());
-        if !self.config.pre_vote && self.back_off.0 < term {
+        if self.back_off.0 < term {
             self.back_off = (term, DOUBLINGS_MAX.min(doublings + 1));
         }
     }
@@ -247,7 +247,9 @@ impl Core {
 
     fn doublings(&self) -> u32 {
         let (since, doublings) = self.back_off;
-        if self.known_leader.is_some_and(|(term, _)| term >= since) { 0 } else { doublings }
+        let has_ended =
+            || self.log.position(self.log.committed()).is_some_and(|at| at.term >= since);
+        if doublings == 0 || has_ended() { 0 } else { doublings }
     }
 
     /// Returns whether this member may campaign: not before its term and vote are on disk. Until

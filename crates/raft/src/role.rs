@@ -98,7 +98,7 @@ impl Role {
             Body::Vote { last, .. } => {
                 Body::VoteReply { granted: false, last, candidate: message.incarnation }
             }
-            Body::VoteReply { granted: true, .. } => return core.note_late_vote(),
+            Body::VoteReply { granted: true, .. } => return core.back_off(),
             _ => return,
         };
         core.send(message.from, body);

@@ -86,15 +86,17 @@ impl Cluster {
     fn fills_volumes(&mut self) {
         const VALUE_BYTES: u64 = 60_000;
         self.is_loaded = false;
-        let serving = self.gets_done_by_majority();
+
         // Either end of a missing link may lose its leader at any time.
+        let mut ids = self.faults.shuffled(&self.ids()).into_iter();
         let is_linked =
             |id: &NodeId| self.ids().iter().all(|peer| !self.network.is_cut((*id, *peer)));
-        let linked = Vec::from_iter(serving.iter().copied().filter(is_linked));
-        let via = self.faults.rng.pick(&linked);
+        let via = ids
+            .find(|id| self.is_alive(*id) && is_linked(id))
+            .expect("one link is missing at most");
         self.must_do(via, &put(KEY, vec![b'v'; VALUE_BYTES as usize]));
         let are_all = self.faults.rng.one_in(2);
-        for id in serving.iter().filter(|id| are_all || **id == via) {
+        for id in self.ids().iter().filter(|id| are_all || **id == via) {
             let free_bytes = self.faults.rng.between(4, 16) * VALUE_BYTES;
             self.fill_disk(*id, free_bytes);
         }
@@ -111,8 +113,8 @@ impl Cluster {
         self.must_do(via, &put(KEY, "there is space again"));
     }
 
-    /// Checks that a majority of the members serves writes and reads, and returns those that do.
-    fn gets_done_by_majority(&mut self) -> Vec<NodeId> {
+    /// Checks that a majority of the members serves writes and reads.
+    fn gets_done_by_majority(&mut self) {
         let end = self.events.now() + self.good_time();
         loop {
             let mut serving = self.ids();
@@ -122,7 +124,7 @@ impl Cluster {
                     && self.try_once(*id, &get(KEY))
             });
             if serving.len() > self.ids().len() / 2 {
-                return serving;
+                return;
             }
             let leader = self.leader();
             assert!(

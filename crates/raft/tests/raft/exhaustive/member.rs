@@ -192,7 +192,7 @@ impl Member {
     fn campaign(&mut self) -> bool {
         let before = self.status();
         // Voters that are being replaced wait two more, and each term may have doubled the timeout.
-        (0..(4 * ELECTION_TICKS) << before.term.0.saturating_sub(1)).any(|_| {
+        (0..(4 * ELECTION_TICKS) << before.term.0).any(|_| {
             self.node.tick();
             let now = self.status();
             now.term > before.term || now.role != before.role

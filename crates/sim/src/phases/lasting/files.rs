@@ -75,6 +75,7 @@ impl Cluster {
             suffix => disk.files().into_keys().rfind(|name| name.ends_with(suffix)),
         };
         let name = name.expect("a member with a checkpoint has such a file");
+        self.trace.line(self.events.now(), || format!("n{victim} cannot read {name}"));
         disk.make_unreadable(&name, self.faults.rng.pick(&ERRORS));
         self.machine(victim).has_lost_file = true;
         let has_copy = ids.len() > 1 || self.has_whole_log(victim);
