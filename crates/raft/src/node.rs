@@ -215,6 +215,12 @@ impl Node {
         self.membership().only_voter() == Some(self.core.config.id) && !self.core.lacks_entries()
     }
 
+    /// Returns whether it is alone, and no membership from this entry on has another voter.
+    pub fn is_alone_since(&self, index: Index) -> bool {
+        let mut memberships = self.core.log.memberships().since(index);
+        self.is_alone() && memberships.all(|it| it.only_voter() == Some(self.core.config.id))
+    }
+
     /// Returns whether this member's log may lack entries that it had acknowledged before it was
     /// corrupted.
     pub fn lacks_entries(&self) -> bool {

@@ -677,7 +677,8 @@ impl Replica {
             cluster: Arc::clone(self.context.state.cluster()),
             known_members: self.known_members().clone(),
             membership: Arc::clone(&self.member_changes.counted),
-            is_alone: self.context.node.is_alone(),
+            // A replay may pass an earlier time at which this member was alone.
+            is_alone: self.context.node.is_alone_since(state.applied().index),
             logs: self.logs(),
         }
     }
