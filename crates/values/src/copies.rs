@@ -18,6 +18,9 @@ pub trait Peers: Send + Sync {
 
 /// The member's own older files, and its log.
 pub trait LocalCopies: Peers {
+    /// Returns the files of the newest checkpoint, which may have the source of an inherited value.
+    fn newest(&self) -> &dyn Peers;
+
     /// Returns a value from the entry that wrote it to the record at `address`.
     fn find_in_log(&self, value: &ValueRef, address: u64) -> Option<Bytes>;
 }
@@ -35,6 +38,7 @@ pub(crate) fn search(cache: &Cache, wanted: &mut [Wanted<'_>], purpose: Purpose)
     for one in wanted.chunks_mut(1) {
         if let Some(source) = cache.source_of(one[0].0.address) {
             have_files_responded &= ask(files, one, |_| source);
+            have_files_responded &= ask(local.as_ref().map(|it| it.newest()), one, |_| source);
             ask(peers, one, |_| source);
         }
     }

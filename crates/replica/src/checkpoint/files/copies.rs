@@ -1,11 +1,12 @@
 //! The other copies of values on a member's own disk, and the files that stay for lost values.
 
+use crate::checkpoint::files::file_check::read_manifest;
 use crate::checkpoint::files::logged_values::LoggedValues;
 use crate::checkpoint::files::value_files::stored_versions;
 use crate::checkpoint::files::{CheckpointFiles, manifest};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use store::{LocalCopies, PeerValues, Peers, Purpose, ReadError, ValueRef, block_of};
 use wal::Disk;
 use wire::checkpoint::{DataFile, Manifest};
@@ -18,6 +19,14 @@ struct Copies<D: Disk> {
     /// The values of the manifests, and the lost ones that no file has, by address.
     in_memory: BTreeMap<u64, Bytes>,
     log: Option<LoggedValues<D>>,
+    newest: Newest<D>,
+}
+
+/// The files of the newest checkpoint. Their list is long, so it is read only when it is needed.
+struct Newest<D: Disk> {
+    disk: D,
+    name: String,
+    files: OnceLock<Vec<DataFile>>,
 }
 
 impl<D: Disk> CheckpointFiles<D> {
@@ -42,7 +51,9 @@ impl<D: Disk> CheckpointFiles<D> {
             .iter()
             .flat_map(|it| &it.files)
             .filter(|it| it.blocks_len > 0 && !current.contains(&it.digest));
+        let name = manifest::name(manifest::position(newest).index);
         let copies = Copies {
+            newest: Newest { disk: self.disk.clone(), name, files: OnceLock::new() },
             disk: self.disk.clone(),
             files: manifest::origins(newest).chain(older).cloned().collect(),
             in_memory,
@@ -112,37 +123,60 @@ impl<D: Disk> CheckpointFiles<D> {
 
 impl<D: Disk> Peers for Copies<D> {
     fn fetch<'a>(&'a self, addresses: &'a [u64]) -> Box<dyn Iterator<Item = PeerValues> + 'a> {
-        let has_block =
-            |file: &&DataFile| addresses.iter().any(|at| file.blocks.contains(&block_of(*at)));
         let in_memory =
             addresses.iter().filter_map(|at| Some((*at, self.in_memory.get(at)?.clone())));
-        let in_files = self.files.iter().filter(has_block).map(|file| self.read(file, addresses));
-        Box::new([Some(in_memory.collect())].into_iter().chain(in_files))
+        Box::new([Some(in_memory.collect())].into_iter().chain(read_files(
+            &self.disk,
+            &self.files,
+            addresses,
+        )))
+    }
+}
+
+impl<D: Disk> Peers for Newest<D> {
+    fn fetch<'a>(&'a self, addresses: &'a [u64]) -> Box<dyn Iterator<Item = PeerValues> + 'a> {
+        let files = self
+            .files
+            .get_or_init(|| read_manifest(&self.disk, &self.name).unwrap_or_default().files);
+        Box::new(read_files(&self.disk, files, addresses))
     }
 }
 
 impl<D: Disk> LocalCopies for Copies<D> {
+    fn newest(&self) -> &dyn Peers {
+        &self.newest
+    }
+
     fn find_in_log(&self, value: &ValueRef, address: u64) -> Option<Bytes> {
         self.log.as_ref()?.find(value, address)
     }
 }
 
-impl<D: Disk> Copies<D> {
-    fn read(&self, file: &DataFile, addresses: &[u64]) -> PeerValues {
-        let versions = match stored_versions(&self.disk, file, &vec![u64::MAX; file.blocks.len()]) {
-            Ok(versions) => versions,
-            Err(error) => {
-                use std::io::ErrorKind::{InvalidData, NotFound};
-                return matches!(error.kind(), InvalidData | NotFound).then(Vec::new);
-            }
-        };
-        let (mut found, mut is_certain) = (Vec::new(), true);
-        for (value, _) in versions.iter().filter(|it| addresses.contains(&it.0.address)) {
-            match value.read(Purpose::Rewrite) {
-                Ok(bytes) => found.push((value.address, bytes)),
-                Err(unreadable) => is_certain &= unreadable.error == ReadError::Lost,
-            }
+/// Reads values of one block from each of the files that has it.
+fn read_files<D: Disk>(
+    disk: &D,
+    files: &[DataFile],
+    addresses: &[u64],
+) -> impl Iterator<Item = PeerValues> {
+    let has_block =
+        |file: &&DataFile| addresses.first().is_some_and(|at| file.blocks.contains(&block_of(*at)));
+    files.iter().filter(has_block).map(|file| read_file(disk, file, addresses))
+}
+
+fn read_file<D: Disk>(disk: &D, file: &DataFile, addresses: &[u64]) -> PeerValues {
+    let versions = match stored_versions(disk, file, &vec![u64::MAX; file.blocks.len()]) {
+        Ok(versions) => versions,
+        Err(error) => {
+            use std::io::ErrorKind::{InvalidData, NotFound};
+            return matches!(error.kind(), InvalidData | NotFound).then(Vec::new);
         }
-        (is_certain || !found.is_empty()).then_some(found)
+    };
+    let (mut found, mut is_certain) = (Vec::new(), true);
+    for (value, _) in versions.iter().filter(|it| addresses.contains(&it.0.address)) {
+        match value.read(Purpose::Rewrite) {
+            Ok(bytes) => found.push((value.address, bytes)),
+            Err(unreadable) => is_certain &= unreadable.error == ReadError::Lost,
+        }
     }
+    (is_certain || !found.is_empty()).then_some(found)
 }

@@ -109,7 +109,7 @@ fn check_newest<D: Disk>(disk: &D) -> io::Result<()> {
     Ok(())
 }
 
-fn read_manifest<D: Disk>(disk: &D, name: &str) -> io::Result<Manifest> {
+pub(super) fn read_manifest<D: Disk>(disk: &D, name: &str) -> io::Result<Manifest> {
     read_required(disk, name, |file| {
         let mut content = Vec::new();
         read_checked_file(file, &mut content)?;
