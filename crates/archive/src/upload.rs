@@ -19,6 +19,7 @@ mod tail;
 mod uploader;
 
 use member::{Member, Schedule, leads};
+use raft::Index;
 use reporter::Reporter;
 use std::convert::Infallible;
 use std::pin::pin;
@@ -86,12 +87,21 @@ async fn lead<'a, M: Member>(
 ) -> Infallible {
     loop {
         let uploader = current.insert(Uploader::open(reporter, schedule).await);
+        let ended = async {
+            while !uploader.has_ended() {
+                sleep(ROLE_POLL).await;
+            }
+        };
         tokio::select! {
             biased;
+            () = ended => {}
             () = uploader.follow_entries() => {}
             never = uploader.follow_checkpoints() => match never {},
             never = uploader.survey() => match never {},
             never = uploader.scrub() => match never {},
+        }
+        if uploader.has_ended() {
+            reporter.update(|status| status.index = Index(0));
         }
         *current = None;
     }

@@ -126,7 +126,7 @@ impl CheckedTarget {
 }
 
 /// Prints the facts by which a user can tell whether a state is the right one.
-pub fn report_state(Dataset { store, auth }: &Dataset, time: &str) {
+pub fn report_state(Dataset { store, auth, .. }: &Dataset, time: &str) {
     let (revision, keys) = (store.revision(), store.as_view().keys());
     let authentication = if auth.is_enabled() { "on" } else { "off" };
     cli::print_error(format_args!(

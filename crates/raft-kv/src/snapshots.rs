@@ -105,7 +105,8 @@ fn restore(options: &Restore) -> Result<(), String> {
     }
     let is_skipped = options.skip_hash_check == Some(true);
     let check = if is_skipped { HashCheck::Skipped } else { HashCheck::Required };
-    let Contents { store, auth, missing_leases } = load(&options.file, check, target.data_dir())?;
+    let Contents { store, auth, generation, missing_leases } =
+        load(&options.file, check, target.data_dir())?;
     if let Some(first) = missing_leases.first() {
         cli::print_error(format_args!(
             "Warning: keys are attached to {} leases that the snapshot lacks, such as {:016x}. As \
@@ -118,7 +119,8 @@ fn restore(options: &Restore) -> Result<(), String> {
     let modified = options.file.metadata().and_then(|file| file.modified()).ok();
     let time = modified.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
     let time = time.map_or("an unknown time".to_owned(), |time| cli::local_time(time.as_secs()));
-    target.write(Dataset { store, auth }, &format!("the file, last modified at {time},"))
+    target
+        .write(Dataset { store, auth, generation }, &format!("the file, last modified at {time},"))
 }
 
 fn load(path: &Path, check: HashCheck, scratch: &Path) -> Result<Contents, String> {

@@ -32,6 +32,7 @@ struct Records {
     /// The id and time-to-live of each lease, in the order of their keys.
     leases: Arc<[(i64, i64)]>,
     compacted: i64,
+    generation: i64,
     /// The revision of the record of a bump, until that is written.
     bump: Option<i64>,
     /// The index of the current bucket in [`BUCKETS`], and that of its next record.
@@ -42,23 +43,29 @@ struct Records {
 
 impl Encoder {
     /// Measures the snapshot, in time proportional to the number of versions. Reads no value.
-    pub fn new(view: &View, auth: &Auth) -> Encoder {
-        Encoder::with_page_size(view, auth, PAGE_BYTES)
+    pub fn new(view: &View, auth: &Auth, generation: i64) -> Encoder {
+        Encoder::while_wanted(view, auth, generation, &|| true).expect("it is always wanted")
     }
 
     /// Does the same for pages of at least 128 bytes. Tests use small ones to get deep trees.
     pub fn with_page_size(view: &View, auth: &Auth, page_bytes: usize) -> Encoder {
-        Encoder::measure(view, auth, page_bytes, &|| true).expect("it is always wanted")
+        Encoder::measure(view, auth, 0, page_bytes, &|| true).expect("it is always wanted")
     }
 
     /// Does as [`Encoder::new`], but returns `None` once the snapshot is no longer wanted.
-    pub fn while_wanted(view: &View, auth: &Auth, is_wanted: IsWanted<'_>) -> Option<Encoder> {
-        Encoder::measure(view, auth, PAGE_BYTES, is_wanted)
+    pub fn while_wanted(
+        view: &View,
+        auth: &Auth,
+        generation: i64,
+        is_wanted: IsWanted<'_>,
+    ) -> Option<Encoder> {
+        Encoder::measure(view, auth, generation, PAGE_BYTES, is_wanted)
     }
 
     fn measure(
         view: &View,
         auth: &Auth,
+        generation: i64,
         page_bytes: usize,
         is_wanted: IsWanted<'_>,
     ) -> Option<Encoder> {
@@ -69,6 +76,7 @@ impl Encoder {
             auth: Arc::new(auth.to_etcd()),
             leases: leases.into(),
             compacted: view.compacted(),
+            generation,
             bump: Some(view.bump_revision()).filter(|revision| *revision != 0),
             bucket: 0,
             position: 0,
@@ -175,7 +183,7 @@ impl Records {
             }),
             Bucket::Meta => {
                 // etcd detects its schema by the Raft state, whose values a restore replaces.
-                let one = 1u64.to_be_bytes();
+                let (one, generation) = (1u64.to_be_bytes(), self.generation.to_be_bytes());
                 let compacted = schema::encode_revision(self.compacted, 0);
                 let mut records: Vec<(&[u8], &[u8])> = vec![
                     (b"confState", br#"{"voters":[1],"auto_leave":false}"#),
@@ -185,7 +193,11 @@ impl Records {
                     records.push((schema::FINISHED_COMPACTION, &compacted));
                     records.push((schema::SCHEDULED_COMPACTION, &compacted));
                 }
+                if self.generation > 0 {
+                    records.push((schema::GENERATION, &generation));
+                }
                 records.push((b"term", &one));
+                records.sort_unstable();
                 pick(&records)
             }
             Bucket::Keys | Bucket::Other => None,

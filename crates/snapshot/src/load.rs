@@ -16,6 +16,8 @@ pub struct Contents {
     pub store: Store,
     /// The users and roles, without a token key.
     pub auth: Auth,
+    /// See [`replica::Following::generation`]; 0 in a snapshot of etcd.
+    pub generation: i64,
     /// See [`Imported::missing_leases`].
     pub missing_leases: Vec<LeaseId>,
 }
@@ -50,7 +52,7 @@ pub fn load(
     if !loader.has_keys_bucket {
         return Err(Error::NotASnapshot);
     }
-    let Metadata { auth, leases, compacted } = loader.metadata;
+    let Metadata { auth, leases, compacted, generation } = loader.metadata;
     let auth = Auth::from_etcd(auth).map_err(Error::corrupt)?;
     for (id, ttl) in leases {
         loader.import.add_lease(LeaseId(id), ttl).map_err(Error::corrupt)?;
@@ -58,7 +60,7 @@ pub fn load(
     let imported = loader.import.finish(loader.revision, compacted.unwrap_or(-1));
     let Imported { mut store, missing_leases } = imported.map_err(Error::corrupt)?;
     store.set_bump_revision(loader.bump_revision);
-    Ok(Contents { store, auth, missing_leases })
+    Ok(Contents { store, auth, generation, missing_leases })
 }
 
 impl Visitor for Loader {

@@ -15,6 +15,7 @@ pub(crate) struct Metadata {
     pub(crate) leases: Vec<(i64, i64)>,
     /// The greater of the finished and the scheduled compaction.
     pub(crate) compacted: Option<i64>,
+    pub(crate) generation: i64,
 }
 
 impl Metadata {
@@ -37,6 +38,12 @@ impl Metadata {
             }
             (Bucket::Meta, schema::FINISHED_COMPACTION | schema::SCHEDULED_COMPACTION) => {
                 self.compacted = self.compacted.max(Some(schema::decode_revision(value)?.0));
+            }
+            (Bucket::Meta, schema::GENERATION) => {
+                let number = value.try_into().map(i64::from_be_bytes).ok();
+                let valid = number.filter(|it| (0..=i64::MAX / 2).contains(it));
+                self.generation =
+                    valid.ok_or_else(|| Error::corrupt("the generation is malformed"))?;
             }
             (Bucket::Meta, schema::STORAGE_VERSION) => check_storage_version(value)?,
             (Bucket::Keys | Bucket::Auth | Bucket::Meta | Bucket::Other, _) => {}

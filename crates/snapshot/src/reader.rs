@@ -71,7 +71,7 @@ impl<S: Source> Reader<S> {
                 metadata.add(bucket, key, value)?;
             }
         }
-        let Metadata { auth, leases, compacted } = metadata;
+        let Metadata { auth, leases, compacted, .. } = metadata;
         let (auth, keys) =
             (Auth::from_etcd(auth).map_err(Error::corrupt)?, keys.ok_or(Error::NotASnapshot)?);
         Ok(Reader { auth, leases, compacted: compacted.unwrap_or(-1), source, pages, keys })

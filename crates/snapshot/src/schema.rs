@@ -8,6 +8,8 @@ use store::Version;
 /// Keys of the bucket `auth`.
 pub(crate) const AUTH_ENABLED: &[u8] = b"authEnabled";
 pub(crate) const AUTH_REVISION: &[u8] = b"authRevision";
+/// Raft-KV's own key in the bucket `meta`, which etcd ignores: the generation of a promoted cluster.
+pub(crate) const GENERATION: &[u8] = b"raftKvGeneration";
 /// Keys of the bucket `meta`.
 pub(crate) const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
 pub(crate) const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";

@@ -60,7 +60,7 @@ fn stores_of_every_tree_shape_survive_encoding() {
 #[test]
 fn chunks_are_whole_units_and_add_up_to_the_file() {
     let store = store(40, 9000);
-    let mut encoder = Encoder::new(store.as_view(), &Auth::default());
+    let mut encoder = Encoder::new(store.as_view(), &Auth::default(), 0);
     let (len, mut file) = (encoder.database_bytes() as usize, Vec::new());
     while file.len() < len {
         assert_eq!(file.len() % 10_000, 0);
@@ -135,7 +135,7 @@ fn bump_mark_and_scheduled_compaction_are_applied() {
     let view = read(&file, HashCheck::Skipped).unwrap().store.view();
     assert_eq!((view.revision(), view.compacted(), view.keys()), (Revision(1002), 1002, 1));
     let records = [&b"key"[..], &old, &put, &bumped].concat();
-    let saved = Encoder::new(&view, &Default::default()).into_bytes();
+    let saved = Encoder::new(&view, &Default::default(), 0).into_bytes();
     for view in [view, read(&saved, HashCheck::Required).unwrap().store.view()] {
         let mut hash = replica::KvHash::default();
         view.versions(0).unwrap().for_each(|(sub, change)| hash.add(sub, &change));

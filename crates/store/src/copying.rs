@@ -93,6 +93,16 @@ impl Store {
         Ok(())
     }
 
+    /// Removes all keys, history, leases and quotas, and returns to revision 1.
+    pub fn clear(&mut self) {
+        assert!(!self.is_applying(), "a copy changes between commands");
+        let View { ref history, cost_limits, tally, .. } = *self.as_view();
+        let empty = Store::with_cache(history.cache()).view();
+        let total_cost = self.total_cost;
+        *self = Store::restored(View { history: history.emptied(), cost_limits, tally, ..empty });
+        self.total_cost = total_cost;
+    }
+
     /// Adds a lease, or changes its time-to-live. The id 0 is ignored.
     pub fn set_lease(&mut self, id: LeaseId, ttl: i64) {
         if id != LeaseId(0) {

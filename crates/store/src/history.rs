@@ -144,6 +144,20 @@ impl History {
         History { cache: Arc::clone(cache), ..History::default() }
     }
 
+    /// Returns an empty history whose addresses follow those of this one, so that no cache or file
+    /// mistakes a new record for an old one.
+    pub(crate) fn emptied(&self) -> History {
+        let (number, cache) = (self.tail_number + 1, Arc::clone(&self.cache));
+        let History { sealed_value_bytes, deletions, .. } = *self;
+        let discarded_bytes = self.discarded_bytes + self.reachable.bytes;
+        History { cache, discarded_bytes, sealed_value_bytes, ..History::default() }.with_tail(
+            Address::new(number, 0),
+            deletions,
+            number,
+            Tail::default(),
+        )
+    }
+
     pub(crate) fn cache(&self) -> &Arc<Cache> {
         &self.cache
     }

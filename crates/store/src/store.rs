@@ -33,7 +33,7 @@ pub struct Store {
     /// Address of the oldest change that was not swept yet.
     swept: Address,
     /// See [`Store::total_cost`].
-    total_cost: u64,
+    pub(crate) total_cost: u64,
 
     unfinished: Option<Box<Unfinished>>,
     /// The blocks whose values have moved to another file, and that still keep the old one.

@@ -176,6 +176,7 @@ impl<M: Member> Uploader<'_, M> {
         let before = self.tail();
         let mut listed = match tail::list(self.member, &self.history).await? {
             Listed::Own(listed) => listed,
+            Listed::Ended => return Ok(false),
             Listed::Empty if before.end() > Index(0) => return Ok(false),
             Listed::Empty => return self.history.create_directory().await.map(|()| true),
             Listed::Foreign(after) => return self.record_fork(after).await.map(|()| false),

@@ -90,6 +90,11 @@ pub(super) fn leads(member: &impl Member) -> bool {
         && state.cluster.feature_level >= FeatureLevel::TIMES
 }
 
+/// Returns the last entry that has emptied the member's store. No history continues past it.
+pub(super) fn discarded_at(member: &impl Member) -> Index {
+    Index(member.state().cluster.following.discarded_at)
+}
+
 /// Waits until a quorum has confirmed that the member leads.
 pub(super) async fn confirm_leadership(member: &impl Member) {
     member.catch_up().await;

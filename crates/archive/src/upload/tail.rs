@@ -1,6 +1,6 @@
 //! Finds the history that a member's log continues, and its end.
 
-use super::member::Member;
+use super::member::{Member, discarded_at};
 use crate::catalog::Segments;
 use crate::history::{Archive, History, cluster_of};
 use crate::names::{BaseName, SegmentName};
@@ -36,6 +36,8 @@ pub(super) enum Listed {
     /// After this entry, it has entries of another log. A cluster that was restored or copied, by
     /// whatever means, has other marks than its source.
     Foreign(Index),
+    /// A standby has discarded that store since, so its revisions have begun again.
+    Ended,
 }
 
 /// Returns the history that the member's log continues. Of several, it is the most complete one.
@@ -80,6 +82,10 @@ pub(super) async fn list(member: &impl Member, history: &History) -> io::Result<
         segments.iter().find(|(it, _)| is_foreign(it.last, it.mark)).map(|(it, _)| it.first);
     if let Some(first) = first_foreign.into_iter().chain(foreign_base).min() {
         return Ok(Listed::Foreign(first.prev()));
+    }
+    let start = base.map_or_else(|| segments[0].0.first.prev(), |it| it.index);
+    if start < discarded_at(member) {
+        return Ok(Listed::Ended);
     }
     let tail = Tail::of(member, base, &segments);
     // A mark that is too old to be known proves nothing.

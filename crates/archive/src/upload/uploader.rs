@@ -1,6 +1,6 @@
 //! The state that a leader's tasks share while they work on one history.
 
-use super::member::{Member, Schedule, confirm_leadership, usable_checkpoint};
+use super::member::{Member, Schedule, confirm_leadership, discarded_at, usable_checkpoint};
 use super::reporter::Reporter;
 use super::status::{Task, UploadStatus};
 use super::tail::{self, Listed, Tail};
@@ -25,6 +25,8 @@ pub(super) struct Uploader<'a, M> {
     pub(super) schedule: Schedule,
     pub(super) history: History,
     tail: Cell<Tail>,
+    /// See [`discarded_at`]: its value from before the history was chosen.
+    discarded_at: Index,
     /// The length of the newest base's data files, once it was checked or uploaded.
     pub(super) base_bytes: Cell<Option<u64>>,
     /// The length of the entries that this leader has uploaded since.
@@ -46,7 +48,7 @@ impl<'a, M: Member> Uploader<'a, M> {
     pub(super) async fn open(reporter: &'a Reporter<'a, M>, schedule: Schedule) -> Uploader<'a, M> {
         let (member, before) = (reporter.member, reporter.status());
         let (complete_at, began) = (before.complete_at, member.unix_time().as_secs());
-        let is_broken = before.index > Index(0);
+        let (is_broken, discarded_at) = (before.index > Index(0), discarded_at(member));
         reporter.update(|status| {
             *status =
                 UploadStatus { is_leader: true, is_broken, complete_at, ..UploadStatus::default() }
@@ -68,6 +70,7 @@ impl<'a, M: Member> Uploader<'a, M> {
             schedule,
             history,
             tail: Cell::new(tail),
+            discarded_at,
             base_bytes: Cell::default(),
             entry_bytes: Cell::default(),
             is_base_outdated: Cell::default(),
@@ -115,7 +118,17 @@ impl<'a, M: Member> Uploader<'a, M> {
         self.member.state().cluster.feature_level >= FeatureLevel::COMPACT_ARCHIVES
     }
 
+    /// Returns whether the member's store was emptied, so that this history takes no more objects.
+    pub(super) fn has_ended(&self) -> bool {
+        discarded_at(self.member) != self.discarded_at
+    }
+
     pub(super) async fn put(&self, name: impl Name, content: Bytes) -> io::Result<()> {
+        if self.has_ended() {
+            return Err(io::Error::other(
+                "the standby copies its source again; starting a new history",
+            ));
+        }
         self.history.put(name, content, self.may_compact()).await
     }
 }
@@ -170,7 +183,7 @@ async fn begin_history(
         check_key(&other, other.names().await?.pop(), None).await?;
     }
     history.create_directory().await?;
-    let (index, revision, _) = usable_checkpoint(member, Index(0)).await?;
+    let (index, revision, _) = usable_checkpoint(member, discarded_at(member)).await?;
     if was_archived || has_uploaded {
         history
             .put(

@@ -198,7 +198,7 @@ impl Node {
 
     /// Restores a point, and checks that it is the state that the member had at its revision.
     pub async fn restore(&self, point: Point) -> io::Result<Revision> {
-        let Dataset { store, auth } = load(&self.history(), point).await?.dataset;
+        let Dataset { store, auth, .. } = load(&self.history(), point).await?.dataset;
         let found = fingerprint(&store.view(), &auth);
         assert!(self.states.borrow()[&store.revision()].contains(&found), "{point:?}");
         Ok(store.revision())

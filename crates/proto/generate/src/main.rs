@@ -40,11 +40,13 @@ const DESCRIPTORS: &str = "../proto-json/src/descriptors.bin";
 
 /// Names that the conversion of etcd's field names to Rust's makes unreadable, and paths that assume
 /// a nested module for each part of a package's name.
-const RENAMED: [(&str, &str); 4] = [
+const RENAMED: [(&str, &str); 6] = [
     ("peer_ur_ls", "peer_urls"),
     ("client_ur_ls", "client_urls"),
     ("super::super::super::", "crate::"),
     ("super::super::backup::v1::", "crate::backup::"),
+    ("super::super::checkpoint::v1::", "crate::checkpoint::"),
+    ("crate::checkpoint::v1::", "crate::checkpoint::"),
 ];
 
 /// The public messages that may gain fields. The others were released without that reservation.

@@ -12,7 +12,8 @@ pub struct StatusResponse {
     /// 0 until the source has responded.
     #[prost(uint64, tag = "3")]
     pub source_cluster_id: u64,
-    /// The responding member's `--follow`, and whether it relays its clients now.
+    /// The source's URLs at the responding member, and whether that relays its
+    /// clients now.
     #[prost(string, repeated, tag = "4")]
     pub source_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(bool, tag = "5")]
@@ -41,27 +42,68 @@ pub struct StatusResponse {
     /// The ids of the fences; 0 is an operator's.
     #[prost(uint64, repeated, tag = "13")]
     pub fences: ::prost::alloc::vec::Vec<u64>,
+    /// Rises with each promotion. Of two clusters that accept writes, the one with
+    /// the lower generation is fenced.
+    #[prost(int64, tag = "14")]
+    pub generation: i64,
+    /// The cluster that has taken this one's place while this one is fenced, or 0.
+    #[prost(uint64, tag = "15")]
+    pub successor_cluster_id: u64,
+    /// Changes whenever the cluster begins to follow or to accept writes.
+    #[prost(uint64, tag = "16")]
+    pub session: u64,
+    /// The operator's next step, if there is one.
+    #[prost(string, tag = "17")]
+    pub next_step: ::prost::alloc::string::String,
 }
 #[non_exhaustive]
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FenceRequest {
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// Removes the fence instead. The cluster serves again once it has none.
     #[prost(bool, tag = "2")]
     pub lifts: bool,
+    /// Present if the caller already accepts writes in this cluster's place.
+    #[prost(message, optional, tag = "3")]
+    pub successor: ::core::option::Option<Successor>,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Successor {
+    #[prost(uint64, tag = "1")]
+    pub cluster_id: u64,
+    #[prost(int64, tag = "2")]
+    pub generation: i64,
+    #[prost(string, repeated, tag = "3")]
+    pub client_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The last revision that it has from the fenced cluster.
+    #[prost(int64, tag = "4")]
+    pub promoted_revision: i64,
+    #[prost(bool, tag = "5")]
+    pub was_source_lost: bool,
+    /// The session in the fenced cluster's status. In any other the call changes
+    /// nothing, so a late one cannot fence a cluster that was promoted meanwhile.
+    #[prost(uint64, tag = "6")]
+    pub session: u64,
 }
 #[non_exhaustive]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FenceResponse {}
 #[non_exhaustive]
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RunRequest {
     #[prost(enumeration = "Operation", tag = "1")]
     pub operation: i32,
-    /// Stops a promotion after its checks.
+    /// Stops a promotion or a restart after its checks.
     #[prost(bool, tag = "2")]
     pub is_dry_run: bool,
+    /// The client URLs of the source's members.
+    #[prost(string, repeated, tag = "3")]
+    pub urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Promotes in spite of the findings that an operator may overrule.
+    #[prost(bool, tag = "4")]
+    pub is_forced: bool,
 }
 #[non_exhaustive]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -134,8 +176,18 @@ pub enum Operation {
     Promote = 1,
     /// Accepts writes without the source, which must not respond.
     PromoteWithoutSource = 2,
-    /// Follows the responding member's `--follow`, if that has this cluster's data.
+    /// As START, with the URLs that the responding member knows.
     Resume = 3,
+    /// Follows the cluster at the request's URLs, if that has this cluster's data.
+    Start = 4,
+    /// Discards this cluster's keys, and copies the cluster at the request's URLs,
+    /// or at the known ones.
+    Restart = 5,
+    /// Ends all contact with the source.
+    Stop = 6,
+    /// Makes all members relay their clients to the source, or ends that.
+    RelayOn = 7,
+    RelayOff = 8,
 }
 impl Operation {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -148,6 +200,11 @@ impl Operation {
             Self::Promote => "PROMOTE",
             Self::PromoteWithoutSource => "PROMOTE_WITHOUT_SOURCE",
             Self::Resume => "RESUME",
+            Self::Start => "START",
+            Self::Restart => "RESTART",
+            Self::Stop => "STOP",
+            Self::RelayOn => "RELAY_ON",
+            Self::RelayOff => "RELAY_OFF",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -157,6 +214,11 @@ impl Operation {
             "PROMOTE" => Some(Self::Promote),
             "PROMOTE_WITHOUT_SOURCE" => Some(Self::PromoteWithoutSource),
             "RESUME" => Some(Self::Resume),
+            "START" => Some(Self::Start),
+            "RESTART" => Some(Self::Restart),
+            "STOP" => Some(Self::Stop),
+            "RELAY_ON" => Some(Self::RelayOn),
+            "RELAY_OFF" => Some(Self::RelayOff),
             _ => None,
         }
     }

@@ -9,6 +9,7 @@ use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, Pace};
 use crate::disk::storage::{data_file_bytes, entry_id};
 use crate::state::auth::Auth;
 use crate::state::cluster::ClusterState;
+use crate::state::cluster::following::Following;
 use crate::state::cluster::members::{Member, Members, VERSIONS_SKIPPED};
 use crate::state::feature_level::FeatureLevel;
 use crate::state::machine::StateMachine;
@@ -27,6 +28,8 @@ pub struct Dataset {
     pub store: Store,
     /// Users and roles.
     pub auth: Auth,
+    /// See [`Following::generation`].
+    pub generation: i64,
 }
 
 /// Writes the checkpoint and the log of one of the `founders` of a cluster that begins with
@@ -53,6 +56,7 @@ pub fn found_cluster<D: Disk>(
         feature_level: FeatureLevel::LATEST,
         members: members.clone(),
         auth: Arc::new(dataset.auth.for_new_history()),
+        following: Following::restored(dataset.generation),
         ..ClusterState::new(Vec::new())
     };
     let mut state = StateMachine::restore(position, dataset.store, cluster, Schedule::default());

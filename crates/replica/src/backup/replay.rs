@@ -147,7 +147,10 @@ impl Replay {
     /// Returns what a restore carries over. It shares the memory of the store.
     pub fn dataset(&self) -> Dataset {
         let auth = Auth::clone(&self.state.cluster().auth);
-        Dataset { store: self.state.cluster().following.whole(self.state.copy_store()), auth }
+        let following = &self.state.cluster().following;
+        let (store, generation) =
+            (following.whole(self.state.copy_store()), following.generation());
+        Dataset { store, auth, generation }
     }
 }
 
@@ -155,7 +158,7 @@ impl Replay {
 pub fn changes_dataset(entry: &Entry) -> bool {
     let kind = entry.payload.get(1).copied().and_then(RequestKind::of_number);
     entry.kind == EntryKind::Command
-        && kind.is_none_or(|kind| kind.is_of_primary() || kind == RequestKind::Follow)
+        && kind.is_none_or(|kind| kind.is_of_primary() || kind.is_of_following())
 }
 
 /// Returns the time record in an entry, if it is one.

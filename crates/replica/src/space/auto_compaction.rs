@@ -22,16 +22,23 @@ pub(crate) struct AutoCompaction {
     /// The time of the last sample, or of the last target by a number of revisions.
     last: Duration,
     target: i64,
+    /// The revision at the last call. It falls when a standby discards its copy.
+    revision: i64,
 }
 
 impl AutoCompaction {
     pub(crate) fn new(retention: Option<HistoryRetention>) -> AutoCompaction {
-        AutoCompaction { retention, samples: VecDeque::new(), last: Duration::ZERO, target: 0 }
+        let (samples, last) = (VecDeque::new(), Duration::ZERO);
+        AutoCompaction { retention, samples, last, target: 0, revision: 0 }
     }
 
     /// Notes the store's `revision` at the time `now` since the start. Returns the revision up to
     /// which the store should be compacted; 0 if none.
     pub(crate) fn target(&mut self, now: Duration, revision: i64, is_space_short: bool) -> i64 {
+        if revision < std::mem::replace(&mut self.revision, revision) {
+            self.samples.clear();
+            self.target = 0;
+        }
         match self.retention {
             None => {}
             Some(HistoryRetention::Period(period)) => {
@@ -73,6 +80,15 @@ mod tests {
         let period = |seconds| HistoryRetention::Period(Duration::from_secs(seconds));
         assert_eq!(changes(period(100), 125, true), [(100, 1), (110, 11), (120, 21)]);
         assert_eq!(changes(period(7200), 7600, false), [(7200, 1), (7560, 361)]);
+    }
+
+    #[test]
+    fn samples_are_dropped_when_the_revision_falls() {
+        let mut schedule = AutoCompaction::new(Some(HistoryRetention::Period(HOUR)));
+        schedule.target(Duration::ZERO, 500, false);
+        schedule.target(HOUR / 2, 1, false);
+        assert_eq!(schedule.target(HOUR, 600, false), 0);
+        assert_eq!(schedule.target(HOUR * 3 / 2, 700, false), 1);
     }
 
     #[test]

@@ -1,18 +1,18 @@
 //! The bytes that a write adds to the store.
 
+use crate::state::cluster::following::Following;
 use crate::state::entry::Proposal;
 use crate::state::kind::RequestKind;
 use bytes::Bytes;
 use proto::fields;
 use store::{Command, CostLimits, View};
-use wire::log::follow_change::Step;
 
 /// Returns the bytes that a request counts against the quota, without the values that it keeps; 0 if
 /// it adds no data.
 pub(crate) fn quota_bytes(kind: RequestKind, request: &[u8]) -> u64 {
     let body = Bytes::copy_from_slice(request);
     match kind.decode_for_following(body.clone()) {
-        Ok(Step::Copy(_)) => request.len() as u64,
+        Ok(step) if Following::adds_data(&step) => request.len() as u64,
         _ => kind.decode_command(body).map_or(0, |command| command.quota_bytes()),
     }
 }

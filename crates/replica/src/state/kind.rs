@@ -144,6 +144,8 @@ request_kinds! {
     Follow = 16, FOLLOWING, Any, Following, |it: FollowChange| it.step.ok_or(Malformed);
     /// `etcdserverpb.TxnRequest`, followed by `raftkv.log.v1.ValueOrders`.
     TxnWithOrders = 17, MISSING_VALUES, Any, Store, |request| Command::Txn(txn(request));
+    /// `raftkv.log.v1.FollowChange`: a step that changes the source, the relaying or the successor.
+    Switchover = 18, SWITCHOVER, Any, Following, |it: FollowChange| it.step.ok_or(Malformed);
 }
 
 /// The members that may propose a kind.
@@ -168,6 +170,11 @@ impl RequestKind {
     /// Returns whether this kind is a command of the store.
     pub fn is_of_store(self) -> bool {
         self.part() == Part::Store
+    }
+
+    /// Returns whether this kind is a step of following.
+    pub fn is_of_following(self) -> bool {
+        self.part() == Part::Following
     }
 
     /// Returns whether this kind changes data that a follower takes from its source.

@@ -2,6 +2,7 @@
 
 use crate::reply::{AlarmKind, Reply};
 use crate::state::auth::{Action, Actor, AuthRefusal, LeaseChecks};
+use crate::state::cluster::following::Following;
 use crate::state::cluster::members::{Member, Members};
 use crate::state::cluster::{ClusterCommand, ClusterState};
 use crate::state::entry::{Header, Origin, is_of_level, orders_of, revoked_lease};
@@ -12,7 +13,7 @@ use crate::state::kv_hash::Compaction;
 use crate::state::schedule::Schedule;
 use crate::state::unsupported::Unsupported;
 use bytes::Bytes;
-use raft::{Entry, EntryKind, LogBase, Membership, Node, Position};
+use raft::{Entry, EntryKind, Index, LogBase, Membership, Node, Position};
 use std::io;
 use std::sync::Arc;
 use store::{Cache, Command, CostLimits, Lease, LeaseId, LongOutcome, Revision, Store, View};
@@ -278,7 +279,9 @@ impl StateMachine {
                 let lease = revoked_lease(&entry.payload);
                 Ok(Effect { reply: Some(Reply::NotPrimary), lease, ..Effect::default() })
             }
-            Part::Following => header.kind.decode_for_following(body).map(|it| self.follow(&it)),
+            Part::Following => {
+                header.kind.decode_for_following(body).map(|it| self.follow(&it, entry.at.index))
+            }
             Part::Store => match &header.kind.decode_command(body) {
                 Ok(command) => {
                     let effect = match actor.and_then(|actor| self.denial(&actor, command)) {
@@ -391,17 +394,27 @@ impl StateMachine {
     }
 
     /// Applies a step of following. Only members propose these.
-    fn follow(&mut self, step: &Step) -> Effect {
-        let alarms = &self.cluster.alarms;
+    fn follow(&mut self, step: &Step, index: Index) -> Effect {
         let is_copy = matches!(step, Step::Copy(_));
-        let mut kinds = [AlarmKind::Corrupt, AlarmKind::NoSpace].into_iter();
-        if let Some(kind) = kinds.find(|kind| is_copy && alarms.restrict(*kind)) {
+        // Earlier releases refuse deletions too, and their logs must replay alike.
+        let needs_space = Following::adds_data(step)
+            || is_copy && self.feature_level() < FeatureLevel::SWITCHOVER;
+        let refusals = [(AlarmKind::Corrupt, is_copy), (AlarmKind::NoSpace, needs_space)];
+        let is_refused = |(kind, is_subject): &(AlarmKind, bool)| {
+            *is_subject && self.cluster.alarms.restrict(*kind)
+        };
+        if let Some((kind, _)) = refusals.into_iter().find(is_refused) {
             return Effect { reply: Some(Reply::Alarmed(kind)), ..Effect::default() };
         }
         let before = self.whole_view().cloned();
         let (was_primary, compacted) = (self.cluster.following.is_primary(), self.compacted());
-        let ClusterState { following, auth, .. } = Arc::make_mut(&mut self.cluster);
+        let ClusterState { following, auth, times, archived, .. } =
+            Arc::make_mut(&mut self.cluster);
         let is_applied = following.apply(step, &mut self.store, auth);
+        if is_applied && matches!(step, Step::Start(start) if start.discards) {
+            following.note_discarded(index);
+            (*times, *archived) = Default::default();
+        }
         self.last_whole = following.partial.filter(|it| it.whole_revision > 0).and(before);
         self.is_sweeping |= self.store.compacted() != compacted;
         Effect {

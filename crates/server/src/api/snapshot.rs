@@ -64,7 +64,13 @@ impl Shared {
             authorize(&published, &actor, Action::Administer)?;
             let (view, hold) = (&published.view, Hold::default());
             view.charge_to(&hold);
-            let encoder = Encoder::while_wanted(view, &published.cluster.auth, is_wanted);
+            let cluster = &published.cluster;
+            let encoder = Encoder::while_wanted(
+                view,
+                &cluster.auth,
+                cluster.following.generation(),
+                is_wanted,
+            );
             let encoder = Box::new(encoder.ok_or_else(status::deadline)?);
             Ok::<_, Status>((encoder, view.revision().0, hold))
         };

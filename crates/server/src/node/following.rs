@@ -194,6 +194,9 @@ impl Shared {
             let new = self.continuity_of(now);
             self.continuity.send_if_modified(|old| std::mem::replace(old, new) != new);
         }
+        if was.discarded_at != is.discarded_at {
+            self.compaction_hashes.clear();
+        }
         if was.phase != is.phase && self.ready.initialized() {
             info!(
                 phase = is.phase().as_str_name().to_lowercase(),

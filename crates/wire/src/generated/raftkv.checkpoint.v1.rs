@@ -311,6 +311,33 @@ pub struct Following {
     pub fences: ::prost::alloc::vec::Vec<u64>,
     #[prost(bool, tag = "16")]
     pub was_fenced: bool,
+    /// The cluster's generation, or that of its source while it follows; 0 if the
+    /// last promotion implies it.
+    #[prost(int64, tag = "17")]
+    pub generation: i64,
+    /// The source's client URLs from a command or a switchover. Members use them
+    /// beside those of their flags.
+    #[prost(string, repeated, tag = "18")]
+    pub urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the members relay their clients; absent if their flags decide.
+    #[prost(bool, optional, tag = "19")]
+    pub relays: ::core::option::Option<bool>,
+    /// Whether an operator has told the cluster not to contact its source.
+    #[prost(bool, tag = "20")]
+    pub is_stopped: bool,
+    /// Present while the cluster is fenced because a newer one accepts writes.
+    #[prost(message, optional, tag = "21")]
+    pub successor: ::core::option::Option<Successor>,
+    /// The largest relayed requests that exceeded a member's limits.
+    #[prost(message, optional, tag = "22")]
+    pub relayed: ::core::option::Option<RequestSizes>,
+    /// Hashes of keys and leases that have changed at the source, and that no
+    /// member is known to have relayed.
+    #[prost(fixed64, repeated, tag = "23")]
+    pub unexplained: ::prost::alloc::vec::Vec<u64>,
+    /// The last entry that has emptied the store. Revisions begin again after it.
+    #[prost(uint64, tag = "24")]
+    pub discarded_at: u64,
 }
 /// Nested message and enum types in `Following`.
 pub mod following {
@@ -363,6 +390,27 @@ pub mod following {
             }
         }
     }
+}
+/// A cluster that has taken this one's place.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Successor {
+    #[prost(uint64, tag = "1")]
+    pub cluster: u64,
+    #[prost(int64, tag = "2")]
+    pub generation: i64,
+    /// The last revision that it has from this cluster; 0 if that is unknown.
+    #[prost(int64, tag = "3")]
+    pub common_revision: i64,
+    /// Whether it had fenced this cluster before it accepted writes.
+    #[prost(bool, tag = "4")]
+    pub is_planned: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RequestSizes {
+    #[prost(uint64, tag = "1")]
+    pub bytes: u64,
+    #[prost(uint64, tag = "2")]
+    pub txn_ops: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PartialCopy {

@@ -237,7 +237,7 @@ pub struct SetRates {
 pub struct FollowChange {
     #[prost(
         oneof = "follow_change::Step",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20"
     )]
     pub step: ::core::option::Option<follow_change::Step>,
 }
@@ -274,7 +274,67 @@ pub mod follow_change {
         Fence(u64),
         #[prost(uint64, tag = "12")]
         Unfence(u64),
+        #[prost(message, tag = "13")]
+        Start(super::Start),
+        /// Stops all contact with the source, until the next `start`.
+        #[prost(bool, tag = "14")]
+        Stop(bool),
+        /// Turns relaying on or off at all members.
+        #[prost(bool, tag = "15")]
+        Relay(bool),
+        #[prost(message, tag = "16")]
+        StepDown(super::StepDown),
+        /// Makes a fenced cluster primary without its successor, in this session.
+        #[prost(uint64, tag = "17")]
+        TakeBack(u64),
+        /// Notes a relayed request that exceeds a member's limits.
+        #[prost(message, tag = "18")]
+        NoteRelayed(crate::checkpoint::RequestSizes),
+        /// Replaces `Following.unexplained`, or removes hashes from it.
+        #[prost(message, tag = "19")]
+        Ask(super::Hashes),
+        #[prost(message, tag = "20")]
+        Explain(super::Hashes),
     }
+}
+/// Sets the source's URLs, and may begin to follow the cluster at them.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Start {
+    #[prost(uint64, tag = "1")]
+    pub session: u64,
+    /// Empty to keep them.
+    #[prost(string, repeated, tag = "2")]
+    pub urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Absent if the source stays the same.
+    #[prost(message, optional, tag = "3")]
+    pub attach: ::core::option::Option<Attach>,
+    /// Whether the store is emptied first.
+    #[prost(bool, tag = "4")]
+    pub discards: bool,
+    /// Whether relaying is turned on.
+    #[prost(bool, tag = "5")]
+    pub relays: bool,
+    /// With `attach`: the source's generation.
+    #[prost(int64, tag = "6")]
+    pub generation: i64,
+}
+/// Fences the cluster because a newer one accepts writes.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StepDown {
+    #[prost(uint64, tag = "1")]
+    pub session: u64,
+    #[prost(uint64, tag = "2")]
+    pub fence: u64,
+    #[prost(message, optional, tag = "3")]
+    pub successor: ::core::option::Option<crate::checkpoint::Successor>,
+    /// The successor's client URLs; empty to keep the known ones.
+    #[prost(string, repeated, tag = "4")]
+    pub urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Hashes {
+    #[prost(fixed64, repeated, tag = "1")]
+    pub hashes: ::prost::alloc::vec::Vec<u64>,
 }
 /// Begins to follow a cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

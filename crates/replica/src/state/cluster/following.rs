@@ -3,7 +3,10 @@
 //! The crate `follow` proposes the steps. Each names the state that it was made for, and is void in
 //! any other, so the late entry of a deposed leader changes nothing.
 
+pub(crate) mod succession;
+
 use crate::state::auth::Auth;
+use crate::state::kind::RequestKind;
 use std::borrow::Cow;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -82,6 +85,26 @@ impl Following {
             && self.standing_attempt() != Some(attempt)
     }
 
+    /// Returns the kind of entry that carries a step.
+    pub fn kind_of(step: &Step) -> RequestKind {
+        match step {
+            Step::Start(_)
+            | Step::Stop(_)
+            | Step::Relay(_)
+            | Step::StepDown(_)
+            | Step::TakeBack(_)
+            | Step::NoteRelayed(_)
+            | Step::Ask(_)
+            | Step::Explain(_) => RequestKind::Switchover,
+            _ => RequestKind::Follow,
+        }
+    }
+
+    /// Returns whether a step adds keys or values, and so needs space.
+    pub(crate) fn adds_data(step: &Step) -> bool {
+        matches!(step, Step::Copy(batch) if batch.versions.iter().any(|it| it.version != 0))
+    }
+
     /// Applies a committed step. Returns false if it is void.
     pub fn apply(&mut self, step: &Step, store: &mut Store, auth: &mut Arc<Auth>) -> bool {
         match *step {
@@ -110,6 +133,7 @@ impl Following {
             }
             Step::Begin(begin)
                 if self.phase() == Phase::Following
+                    && !self.is_stopped
                     && (begin.attempt, begin.user_changes)
                         == (self.next_attempt(), self.user_changes) =>
             {
@@ -124,10 +148,32 @@ impl Following {
             Step::Fence(id) => return self.fence(id),
             Step::Unfence(id) if self.phase() == Phase::Fenced => {
                 self.0.fences.retain(|fence| *fence != id);
-                if self.fences.is_empty() {
+                if self.fences.is_empty() && self.successor.is_none() {
                     self.0.set_phase(Phase::Primary);
                 }
             }
+            _ => return self.apply_switchover(step, store, auth),
+        }
+        true
+    }
+
+    /// Applies a step of [`RequestKind::Switchover`].
+    fn apply_switchover(&mut self, step: &Step, store: &mut Store, auth: &Auth) -> bool {
+        match *step {
+            Step::Start(ref start) => return self.start(start, store, auth),
+            Step::StepDown(ref step) => return self.step_down(step),
+            Step::TakeBack(session) => return self.take_back(session, store),
+            Step::Stop(_) if !matches!(self.phase(), Phase::Promoting | Phase::TakingOver) => {
+                self.0.is_stopped = true;
+                self.0.obstacle.clear();
+            }
+            Step::Relay(relays) if self.follows() => self.0.relays = Some(relays),
+            Step::NoteRelayed(new) if self.follows() => {
+                let all = self.0.relayed.get_or_insert_default();
+                (all.bytes, all.txn_ops) = (all.bytes.max(new.bytes), all.txn_ops.max(new.txn_ops));
+            }
+            Step::Ask(ref asked) if self.follows() => self.0.unexplained.clone_from(&asked.hashes),
+            Step::Explain(ref known) => self.0.unexplained.retain(|it| !known.hashes.contains(it)),
             _ => return false,
         }
         true
@@ -143,7 +189,7 @@ impl Following {
     }
 
     fn is_session(&self, session: u64) -> bool {
-        self.follows() && self.difference.is_empty() && self.session == session
+        self.follows() && self.difference.is_empty() && !self.is_stopped && self.session == session
     }
 
     fn is_attempting(&self, attempt: u64) -> bool {
@@ -159,9 +205,14 @@ impl Following {
         {
             return false;
         }
-        let pb::Following {
-            session, first_attempt, attempts, user_changes, partial, jumps, ..
-        } = self.0;
+        self.follow(attach);
+        true
+    }
+
+    /// Begins to follow, and keeps only the state that does not concern an earlier source.
+    fn follow(&mut self, attach: &Attach) {
+        let pb::Following { session, first_attempt, attempts, user_changes, .. } = self.0;
+        let pb::Following { partial, jumps, relays, discarded_at, .. } = self.0;
         self.0 = pb::Following {
             phase: Phase::Following.into(),
             source: attach.source,
@@ -171,9 +222,11 @@ impl Following {
             user_changes,
             partial,
             jumps,
+            urls: std::mem::take(&mut self.0.urls),
+            relays,
+            discarded_at,
             ..pb::Following::default()
         };
-        true
     }
 
     /// Appends versions. Fails with the revision of the first one that cannot follow.
@@ -249,6 +302,7 @@ impl Following {
         }
         promote.settings.iter().for_each(|it| self.update(it, store, auth));
         self.0.promoted_at = promote.revision;
+        self.0.generation = self.0.generation.saturating_add(i64::from(self.0.generation > 0));
         self.become_primary();
         true
     }
@@ -265,7 +319,12 @@ impl Following {
             partial.address = next.0;
             return true;
         }
-        store.compact_up_to(store.revision().0.saturating_add(SKIPPED_REVISIONS));
+        // The copy may be from before the source's own promotion.
+        let last = store.revision().0.max(self.0.generation);
+        store.compact_up_to(last.saturating_add(SKIPPED_REVISIONS));
+        if self.0.generation > 0 {
+            self.0.generation = store.revision().0;
+        }
         (self.0.partial, self.0.promoted_at, self.0.was_source_lost) = (None, kept, true);
         self.0.jumps += 1;
         self.become_primary();
@@ -277,6 +336,8 @@ impl Following {
         self.0.session = self.session.wrapping_add(1);
         self.0.obstacle.clear();
         self.0.difference.clear();
+        self.0.unexplained.clear();
+        (self.0.is_stopped, self.0.relayed) = (false, None);
     }
 
     fn fence(&mut self, id: u64) -> bool {

@@ -92,6 +92,8 @@ impl ClusterState {
                     return Reply::Denied(refusal);
                 }
             }
+            // Its revision is that of a store which is gone.
+            ClusterCommand::RecordTime(record) if record.index < self.following.discarded_at => {}
             ClusterCommand::RecordTime(TimeRecord { second, revision, archived, .. }) => {
                 self.times.record(TimeSample { second, revision: Revision(revision) });
                 self.archived = self.archived.max(Index(archived));

@@ -72,6 +72,11 @@ impl CompactionHashes {
         let _ = self.work.send((compaction, hold, result));
     }
 
+    /// Forgets all hashes, because the store's revisions have begun again.
+    pub fn clear(&self) {
+        self.recent.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+
     /// Waits for the hash of the compaction at a revision. Returns `None` if there is no such hash.
     pub async fn at(&self, revision: i64) -> Option<CompactionHash> {
         let mut pending = self.pending(revision)?;

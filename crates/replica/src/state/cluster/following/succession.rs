@@ -1,0 +1,115 @@
+//! Generations, which order the clusters that have accepted writes, and the steps that change which
+//! cluster is the source.
+//!
+//! A generation is about the first revision of a cluster's time as primary. So the state of a release
+//! without generations implies one, and a promotion without the source exceeds every earlier one.
+
+use super::{Following, SKIPPED_REVISIONS};
+use crate::state::auth::Auth;
+use raft::Index;
+use store::Store;
+use wire::checkpoint::following::Phase;
+use wire::checkpoint::{self as pb, PartialCopy, Successor};
+use wire::log::{Start, StepDown};
+
+/// Returns the lowest generation of a cluster that was promoted with its source's data up to a
+/// revision; 0 if that is 0.
+pub fn implied_generation(promoted_at: i64, was_source_lost: bool) -> i64 {
+    match promoted_at {
+        0 => 0,
+        _ if was_source_lost => promoted_at.saturating_add(SKIPPED_REVISIONS),
+        _ => promoted_at.saturating_add(1),
+    }
+}
+
+impl Following {
+    /// Returns the state of a cluster that was restored from a backup of this generation.
+    pub fn restored(generation: i64) -> Following {
+        Following(pb::Following { generation, ..pb::Following::default() })
+    }
+
+    /// Returns the generation of the cluster's data; 0 if no promotion is known.
+    pub fn generation(&self) -> i64 {
+        implied_generation(self.promoted_at, self.was_source_lost).max(self.0.generation)
+    }
+
+    /// Returns whether the cluster should follow its successor without an operator: that has fenced
+    /// it first, and has all of its revisions.
+    pub fn should_follow_successor(&self, revision: i64) -> bool {
+        let has_all = |it: Successor| it.is_planned && it.common_revision == revision;
+        !self.is_stopped && self.successor.is_some_and(has_all)
+    }
+
+    /// Notes the entry that has emptied the store.
+    pub(crate) fn note_discarded(&mut self, entry: Index) {
+        self.0.discarded_at = entry.0;
+    }
+
+    pub(super) fn start(&mut self, start: &Start, store: &mut Store, auth: &Auth) -> bool {
+        let is_changing = matches!(self.phase(), Phase::Promoting | Phase::TakingOver);
+        match start.attach {
+            _ if is_changing => return false,
+            None if self.source == 0 && self.successor.is_none() => return false,
+            None => self.0.is_stopped = false,
+            // A standby's session changes at each connection, and is no reason to refuse.
+            Some(_) if !self.follows() && start.session != self.session => return false,
+            Some(_) if start.discards && self.is_primary() => return false,
+            Some(ref attach) if start.discards => {
+                store.clear();
+                let address = store.as_view().end().0;
+                self.0.partial = Some(PartialCopy { address, ..Default::default() });
+                self.0.jumps += 1;
+                self.follow(attach);
+            }
+            Some(ref attach) if !self.attach(attach, store, auth) => return false,
+            Some(_) => {}
+        }
+        if start.attach.is_some() {
+            self.0.generation = start.generation;
+        }
+        if !start.urls.is_empty() {
+            self.0.urls.clone_from(&start.urls);
+        }
+        self.0.relays = if start.relays { Some(true) } else { self.relays };
+        true
+    }
+
+    pub(super) fn step_down(&mut self, step: &StepDown) -> bool {
+        let Some(successor) = step.successor else { return false };
+        let is_planned = successor.is_planned && self.fences.contains(&step.fence);
+        let known = self.successor.map_or(self.generation(), |it| it.generation);
+        if step.session != self.session
+            || !matches!(self.phase(), Phase::Primary | Phase::Fenced)
+            || successor.generation < known && !(is_planned && self.successor.is_none())
+        {
+            return false;
+        }
+        // A repeated step finds the fence that the first one has raised.
+        if self.successor.is_none_or(|it| it.generation != successor.generation) {
+            self.0.successor = Some(Successor { is_planned, ..successor });
+            self.0.is_stopped = false;
+            self.0.obstacle.clear();
+        }
+        if !step.urls.is_empty() {
+            self.0.urls.clone_from(&step.urls);
+        }
+        self.fence(step.fence);
+        true
+    }
+
+    pub(super) fn take_back(&mut self, session: u64, store: &mut Store) -> bool {
+        if session != self.session || self.phase() != Phase::Fenced {
+            return false;
+        }
+        let (own, successor) = (store.revision().0, self.0.successor.take());
+        let known = successor.map_or(0, |it| it.generation).max(self.generation());
+        store.compact_up_to(own.max(known).saturating_add(SKIPPED_REVISIONS));
+        self.0.source = successor.map_or(self.source, |it| it.cluster);
+        self.0.promoted_at = successor.map_or(own, |it| it.common_revision.min(own).max(1));
+        (self.0.generation, self.0.was_source_lost) = (store.revision().0, true);
+        self.0.fences.clear();
+        self.0.jumps += 1;
+        self.become_primary();
+        true
+    }
+}
