@@ -54,6 +54,18 @@ pub struct History {
     name: String,
 }
 
+/// The error inside an [`io::Error`] if objects cannot be removed, which an operator may have forbidden.
+#[derive(Debug)]
+pub(crate) struct RemovalFailure(String);
+
+impl std::fmt::Display for RemovalFailure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for RemovalFailure {}
+
 /// A base that was read.
 pub(crate) struct Base {
     pub(crate) manifest: CheckpointManifest,
@@ -307,7 +319,8 @@ impl History {
             match request(TIMEOUT, async { removed.next().await.transpose() }).await {
                 Ok(None) => return Ok(()),
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(at(&format!("cannot remove from {}", self.name), &error));
+                    let text = format!("cannot remove from {}: {error}", self.name);
+                    return Err(io::Error::new(error.kind(), RemovalFailure(text)));
                 }
                 Ok(Some(_)) | Err(_) => {}
             }

@@ -2,6 +2,7 @@
 
 use prost::Message;
 use proto::etcdserverpb::{self as pb, MemberListResponse};
+use proto::texts;
 use raft_kv_client::{Client, Error};
 
 use crate::answer::{Answer, Format};
@@ -164,7 +165,7 @@ pub(crate) fn unknown(given: &str) -> Failure {
 /// does: clients compare these texts.
 async fn explained<T>(client: &Client, answer: Result<T, Error>) -> Result<T, Failure> {
     const ABOUT_HEALTH: [&str; 3] =
-        ["in sync with leader", "unhealthy cluster", "not enough started members"];
+        [texts::LEARNER_BEHIND, texts::UNHEALTHY_CLUSTER, texts::NOT_ENOUGH_STARTED];
     let failure = match answer {
         Ok(answer) => return Ok(answer),
         Err(error) => Failure::from(error),

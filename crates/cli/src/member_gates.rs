@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use proto::members::{HealthReport, MemberHealth, MemberState, MemberStatus};
+use proto::texts;
 use raft_kv_client::{Code, Error};
 
 use crate::failure::Failure;
@@ -63,7 +64,7 @@ pub(crate) async fn wait(session: &Session, name: &str) -> Result<(), Failure> {
             }
             // The only endpoint may be the member itself, which serves no calls until it is ready.
             Err(Error::Unavailable { message, .. } | Error::Unreachable { message }) => {
-                heard = if message.contains("catching up") { Instant::now() } else { heard };
+                heard = if message.contains(texts::CATCHING_UP) { Instant::now() } else { heard };
                 if std::mem::replace(&mut printed, message) != printed {
                     print_error(format_args!("Waiting for the endpoints: {printed}"));
                 }

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use proto::texts;
 use raft_kv_client::{Code, Error};
 
 use crate::stdio::print_error;
@@ -66,9 +67,9 @@ impl TooBig {
     pub(crate) fn of(error: &Error) -> Option<TooBig> {
         let says = |text| error.message().contains(text);
         match error.code() {
-            Code::InvalidArgument if says("too many operations") => Some(TooBig::Ops),
-            Code::InvalidArgument if says("request is too large") => Some(TooBig::Bytes),
-            Code::ResourceExhausted if says("larger than max") => Some(TooBig::Bytes),
+            Code::InvalidArgument if says(texts::TOO_MANY_OPS) => Some(TooBig::Ops),
+            Code::InvalidArgument if says(texts::REQUEST_TOO_LARGE) => Some(TooBig::Bytes),
+            Code::ResourceExhausted if says(texts::LARGER_THAN_MAX) => Some(TooBig::Bytes),
             _ => None,
         }
     }

@@ -2,6 +2,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use h2::Reason;
+use proto::texts::{self, COMPACTED, CORRUPT};
 use tonic::Status;
 
 /// A gRPC status code.
@@ -69,10 +70,6 @@ pub enum Error {
     },
 }
 
-/// The text that an etcd has for a revision that was compacted.
-const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
-/// The text for a write that a CORRUPT alarm refuses.
-const CORRUPT: &str = "etcdserver: corrupt cluster";
 const LOCK_LOST: &str = "the lock is lost";
 const NOT_TEXT: &str = "the value is not UTF-8 text";
 
@@ -118,14 +115,14 @@ impl Error {
 
     /// Returns whether a write was refused because the store or a member's disk is full.
     pub fn is_no_space(&self) -> bool {
-        self.message().ends_with("database space exceeded")
+        self.message().ends_with(texts::NO_SPACE)
     }
 
     /// Returns whether the same request may succeed later, because the cluster is unavailable or
     /// overloaded. This includes [`Error::OutcomeUnknown`], so use it only for a request that is
     /// safe to apply twice, and [`Error::is_retryable`] for any other.
     pub fn is_transient(&self) -> bool {
-        self.is_outage() || self.message() == "etcdserver: too many requests"
+        self.is_outage() || self.message() == texts::TOO_MANY_REQUESTS
     }
 
     /// Returns whether the same request may succeed later, and a retry is safe: it was not applied, or
@@ -162,7 +159,7 @@ impl Error {
             | Code::Unauthenticated => Error::Refused { code, message },
             Code::DataLoss if message == CORRUPT => Error::Refused { code, message },
             // No member has the value, so a retry would fail too.
-            Code::DataLoss if safe_to_repeat && message.contains("cannot read a value") => {
+            Code::DataLoss if safe_to_repeat && message.contains(texts::UNREADABLE_VALUE) => {
                 Error::Refused { code, message }
             }
             _ if changed_nothing => Error::Unavailable { code, message },
@@ -228,13 +225,13 @@ fn is_unprocessed(error: &h2::Error) -> bool {
 /// Whether the server says that it did nothing, although its code alone leaves that open.
 pub(crate) fn had_no_effect(status: &Status) -> bool {
     // The first is said of what waited for a leader, and was given to none.
-    let texts = ["etcdserver: no leader", "etcdserver: member is catching up; ask another one"];
-    status.code() == Code::Unavailable && texts.contains(&status.message())
+    let refusals = [texts::NO_LEADER, texts::CATCHING_UP];
+    status.code() == Code::Unavailable && refusals.contains(&status.message())
 }
 
 /// Whether only the answer was refused; the request itself has happened.
 fn is_answer_too_large(status: &Status) -> bool {
-    status.message().contains("response is too large")
+    status.message().contains(texts::RESPONSE_TOO_LARGE)
 }
 
 /// The text of the innermost cause ("Connection refused"), without the errors that wrap it.

@@ -2,6 +2,7 @@
 
 use crate::error::Error;
 use crate::host::{Member, State, commit};
+use proto::texts;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
@@ -15,9 +16,7 @@ const REFUSED_TIMEOUT: Duration = Duration::from_secs(10);
 /// Returns whether the source has refused a request because it is fenced. Nothing was applied.
 pub fn is_fence_refusal(status: &Status) -> bool {
     // Locks and elections pass the text on with another code.
-    ["etcdserver: corrupt cluster", "raft-kv: this cluster is fenced"]
-        .iter()
-        .any(|text| status.message().contains(text))
+    [texts::CORRUPT, texts::FENCED].iter().any(|text| status.message().contains(text))
 }
 
 fn relays(state: &State) -> bool {

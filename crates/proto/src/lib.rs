@@ -38,6 +38,8 @@
 //! generated files are stale.
 
 mod fields;
+#[doc(hidden)]
+pub mod texts;
 
 pub use fields::fields;
 

@@ -21,7 +21,7 @@ pub const WATCHER_BYTES: usize = 256;
 /// The id in responses that are about no watcher: etcd's.
 const NO_WATCHER: i64 = -1;
 /// The reason why a watcher is cancelled whose events of one revision make no message.
-const TOO_LARGE: &str = "etcdserver: response is too large";
+const TOO_LARGE: &str = proto::texts::RESPONSE_TOO_LARGE;
 
 /// Watchers and their streams; see the crate's documentation.
 #[derive(Debug)]

@@ -41,6 +41,8 @@ pub struct UploadStatus {
     pub base_bytes: (u64, u64),
     /// The error of each task whose last attempt failed.
     pub errors: BTreeMap<Task, String>,
+    /// Whether the error of [`Task::Cleanup`] is that objects cannot be removed.
+    pub is_removal_refused: bool,
 }
 
 /// A part of a member's work that can fail.

@@ -7,6 +7,7 @@ use super::retention::Ages;
 use super::status::Task;
 use super::uploader::Uploader;
 use crate::catalog::Catalog;
+use crate::history::RemovalFailure;
 use crate::names::{DataName, GapName};
 use crate::objects::missing;
 use bytes::Bytes;
@@ -37,7 +38,11 @@ impl<M: Member> Uploader<'_, M> {
                 }
                 self.merge(&catalog, &mut merged, next).await
             };
-            self.reporter.note(Task::Cleanup, cleanup.await);
+            let result = cleanup.await;
+            let cause = result.as_ref().err().and_then(io::Error::get_ref);
+            let is_refused = cause.is_some_and(|it| it.is::<RemovalFailure>());
+            self.reporter.update(|status| status.is_removal_refused = is_refused);
+            self.reporter.note(Task::Cleanup, result);
             let _ = timeout_at(next, self.survey_due.notified()).await;
         }
     }

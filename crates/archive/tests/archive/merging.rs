@@ -75,6 +75,7 @@ async fn refused_deletes_are_reported_and_stop_the_merging_until_they_work() {
         node.run(650, 1).await;
         node.drain().await;
         assert!(node.status.borrow().errors[&Task::Cleanup].contains("access denied"));
+        assert!(node.status.borrow().is_removal_refused);
         assert!(node.bucket.paths("log").await.len() <= 69);
         node.bucket.set(Faults::default());
         node.run(310, 0).await;

@@ -71,10 +71,8 @@ impl Shared {
             response.key_id =
                 self.setup.keys.backup.current_id().map(|id| id.to_string()).unwrap_or_default();
             // Without a retention, an operator may forbid deletes on purpose.
-            let matters = |error: &&String| {
-                backup.schedule.retention.is_some() || !error.starts_with("cannot remove")
-            };
-            let error = upload.errors.get(&Task::Cleanup).filter(matters);
+            let matters = backup.schedule.retention.is_some() || !upload.is_removal_refused;
+            let error = upload.errors.get(&Task::Cleanup).filter(|_| matters);
             response.cleanup_error = error.cloned().unwrap_or_default();
         }
         response

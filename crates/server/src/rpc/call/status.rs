@@ -1,5 +1,6 @@
 //! Errors of calls: the codes and texts that etcd's clients compare.
 
+use proto::texts::{self, FENCED, LARGER_THAN_MAX, RESPONSE_TOO_LARGE};
 use replica::{
     AUTH_ITEMS_MAX, AlarmKind, AuthRefusal, MEMBERS_MAX, MemberRefusal, NAME_BYTES_MAX, Reply,
 };
@@ -60,10 +61,8 @@ pub fn failed(reply: &Reply, kind: Access) -> Status {
         Reply::Busy => busy(),
         Reply::NotPrimary => not_primary(),
         Reply::Denied(refusal) => denied(*refusal),
-        Reply::Alarmed(AlarmKind::NoSpace) => {
-            Status::resource_exhausted("etcdserver: mvcc: database space exceeded")
-        }
-        Reply::Alarmed(AlarmKind::Corrupt) => Status::data_loss("etcdserver: corrupt cluster"),
+        Reply::Alarmed(AlarmKind::NoSpace) => Status::resource_exhausted(texts::NO_SPACE),
+        Reply::Alarmed(AlarmKind::Corrupt) => Status::data_loss(texts::CORRUPT),
         Reply::Malformed => Status::invalid_argument("etcdserver: malformed request"),
         Reply::TransferRefused(raft::RequestError::NotLeader { .. }) => {
             Status::failed_precondition("etcdserver: not leader")
@@ -143,19 +142,19 @@ pub fn authentication_failed() -> Status {
 
 /// Returns the status of a call at a member that is far behind. Nothing was done.
 pub fn catching_up() -> Status {
-    Status::unavailable("etcdserver: member is catching up; ask another one")
+    Status::unavailable(texts::CATCHING_UP)
 }
 
 /// The error for a write at a cluster that does not decide about its data. Nothing was applied.
 pub fn not_primary() -> Status {
-    Status::failed_precondition(
-        "raft-kv: this cluster is fenced or follows another, so it accepts no writes; use the primary",
-    )
+    Status::failed_precondition(format!(
+        "{FENCED} or follows another, so it accepts no writes; use the primary"
+    ))
 }
 
 /// The error for any other call at a fenced cluster. Clients try their other endpoints.
 pub fn fenced() -> Status {
-    Status::unavailable("raft-kv: this cluster is fenced; use the one that has taken its place")
+    Status::unavailable(format!("{FENCED}; use the one that has taken its place"))
 }
 
 /// The error for a call that needs the followed cluster, which does not respond. Nothing was sent.
@@ -179,15 +178,11 @@ fn members_refused(refusal: MemberRefusal) -> Status {
         MemberRefusal::IdInUse => precondition("member ID already exist"),
         MemberRefusal::UrlInUse => precondition("Peer URLs already exists"),
         MemberRefusal::NotLearner => precondition("can only promote a learner member"),
-        MemberRefusal::Behind => {
-            precondition("can only promote a learner member which is in sync with leader")
-        }
+        MemberRefusal::Behind => Status::failed_precondition(texts::LEARNER_BEHIND),
         MemberRefusal::TooManyLearners => precondition("too many learner members in cluster"),
         MemberRefusal::NotFound => Status::not_found("etcdserver: member not found"),
-        MemberRefusal::NoQuorum => Status::unavailable("etcdserver: unhealthy cluster"),
-        MemberRefusal::NotEnoughStarted => {
-            Status::unknown("etcdserver: re-configuration failed due to not enough started members")
-        }
+        MemberRefusal::NoQuorum => Status::unavailable(texts::UNHEALTHY_CLUSTER),
+        MemberRefusal::NotEnoughStarted => Status::unknown(texts::NOT_ENOUGH_STARTED),
         MemberRefusal::InProgress => busy(),
         MemberRefusal::Denied => denied(AuthRefusal::Denied),
         MemberRefusal::TooManyMembers => {
@@ -202,7 +197,7 @@ fn members_refused(refusal: MemberRefusal) -> Status {
 
 /// The error beyond a limit that backpressure cannot enforce. Nothing was done.
 pub fn busy() -> Status {
-    Status::resource_exhausted("etcdserver: too many requests")
+    Status::resource_exhausted(texts::TOO_MANY_REQUESTS)
 }
 
 /// The error of a lasting call that has made room for another client. Clients open it again.
@@ -215,27 +210,27 @@ pub fn revoked() -> Status {
 /// The error when an answer is longer than it may be. A write has happened all the same.
 pub fn answer_too_large(bytes_max: usize) -> Status {
     Status::resource_exhausted(format!(
-        "etcdserver: response is too large (more than {bytes_max} bytes); use a limit, or RangeStream"
+        "{RESPONSE_TOO_LARGE} (more than {bytes_max} bytes); use a limit, or RangeStream"
     ))
 }
 
 /// The error when the ranges of a transaction would hold too many keys in memory.
 pub fn too_many_sorted_keys(max: u64) -> Status {
     Status::resource_exhausted(format!(
-        "etcdserver: response is too large (more than {max} sorted or filtered keys); use a limit"
+        "{RESPONSE_TOO_LARGE} (more than {max} sorted or filtered keys); use a limit"
     ))
 }
 
 /// The error when a request has too much metadata.
 pub fn metadata_too_large(bytes_max: usize) -> Status {
     Status::resource_exhausted(format!(
-        "grpc: received metadata larger than max (more than {bytes_max} bytes)"
+        "grpc: received metadata {LARGER_THAN_MAX} (more than {bytes_max} bytes)"
     ))
 }
 
 /// The error when no leader is known.
 pub fn no_leader() -> Status {
-    Status::unavailable("etcdserver: no leader")
+    Status::unavailable(texts::NO_LEADER)
 }
 
 /// The error when this member stops.
@@ -265,7 +260,7 @@ pub fn too_slow() -> Status {
 
 /// The error when a request is larger than `--max-request-bytes`.
 pub fn too_large() -> Status {
-    Status::invalid_argument("etcdserver: request is too large")
+    Status::invalid_argument(texts::REQUEST_TOO_LARGE)
 }
 
 /// The error when the client's deadline passes.
@@ -287,6 +282,21 @@ pub fn unimplemented(path: &str) -> Status {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn texts_that_the_store_writes_are_those_that_clients_match() {
+        let refusals = [Refusal::TooManyOps, Refusal::Compacted, Refusal::LeaseNotFound];
+        let expected = [texts::TOO_MANY_OPS, texts::COMPACTED, texts::LEASE_NOT_FOUND];
+        assert_eq!(refusals.map(|it| refused(&it).message().to_owned()), expected);
+        let lost = store::Unreadable { key: "k".into(), error: store::ReadError::NotInMemory };
+        assert!(lost.to_string().contains(texts::UNREADABLE_VALUE));
+    }
+
+    #[test]
+    fn texts_that_a_relay_of_an_earlier_release_matches_are_unchanged() {
+        let texts = [fenced(), not_primary()].map(|it| it.message()[..31].to_owned());
+        assert_eq!(texts, ["raft-kv: this cluster is fenced"; 2]);
+    }
 
     #[test]
     fn codes_and_texts_are_etcds() {

@@ -2,6 +2,7 @@
 
 use crate::rpc::call::PREFIX_BYTES;
 use crate::rpc::grpc::gzip;
+use proto::texts::LARGER_THAN_MAX;
 use tonic::Status;
 
 /// The flag of a message that is not compressed.
@@ -20,7 +21,9 @@ pub fn compressed(message: &[u8]) -> Vec<u8> {
 }
 
 pub fn too_large(len: usize, max: usize) -> Status {
-    Status::resource_exhausted(format!("grpc: received message larger than max ({len} vs. {max})"))
+    Status::resource_exhausted(format!(
+        "grpc: received message {LARGER_THAN_MAX} ({len} vs. {max})"
+    ))
 }
 
 /// Reads the flag and the length of a message, once all of the prefix has arrived.

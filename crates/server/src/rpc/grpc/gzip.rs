@@ -7,6 +7,7 @@ use flate2::Compression;
 use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
 use http::{HeaderMap, HeaderValue};
+use proto::texts::LARGER_THAN_MAX;
 use std::io::{ErrorKind, Read, Write};
 use tonic::Status;
 use tonic::metadata::MetadataValue;
@@ -38,7 +39,7 @@ pub fn unknown(name: &HeaderValue) -> Status {
 /// Returns the error for a message that is longer than this once it is decompressed.
 pub fn too_large(bytes_max: usize) -> Result<Bytes, Status> {
     Err(Status::resource_exhausted(format!(
-        "grpc: received message after decompression larger than max {bytes_max}"
+        "grpc: received message after decompression {LARGER_THAN_MAX} {bytes_max}"
     )))
 }
 
