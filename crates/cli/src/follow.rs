@@ -16,10 +16,14 @@ use crate::progress::Progress;
 use crate::session::Session;
 use crate::stdio::print_error;
 
+const IS_SOURCE_STOPPED: &str = "Is the source stopped, and will it stay so?";
+const HAVE_CLIENTS_MOVED: &str = "A client that stays on a fenced etcd keeps its locks there while others take them here.\n\
+    Is the source a Raft-KV, or can no client reach it directly?";
+
 /// The subcommands of `follow`.
-#[derive(Clone, Copy, Debug, Subcommand)]
+#[derive(Clone, Debug, Subcommand)]
 pub enum FollowCommand {
-    /// Show the state, the lag and the obstacles; fails if there is an obstacle
+    /// Show the state, the lag, the obstacles and the next step; fails if there is an obstacle
     Status,
     /// Compare all keys and their history with the source's, and update the leases and users
     Verify,
@@ -34,16 +38,50 @@ pub enum FollowCommand {
         /// Promote without the source, and lose the writes that were not copied
         #[arg(long)]
         source_lost: bool,
+        /// Overrule the checks for direct clients of etcd and for lower limits. With --source-lost,
+        /// overrule a source that responds but cannot be followed
+        #[arg(long)]
+        force: bool,
+    },
+    /// Follow a cluster, after checking that it has all of this cluster's data
+    Start {
+        /// Client URLs of its members; by default the known ones
+        #[arg(value_delimiter = ',')]
+        urls: Vec<String>,
+    },
+    /// Discard this cluster's keys, and copy the source again
+    Restart {
+        /// Client URLs of its members; by default the known ones
+        #[arg(value_delimiter = ',')]
+        urls: Vec<String>,
+        /// Only show what would be discarded
+        #[arg(long)]
+        dry_run: bool,
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// End all contact with the source, whatever the members' flags say
+    Stop,
+    /// Make all members send their clients' calls to the source, or end that
+    Relay {
+        /// Whether they relay
+        #[arg(value_parser = ["on", "off"])]
+        setting: String,
     },
     /// Make this cluster refuse its clients, so that another can take its place
-    Fence,
+    Fence {
+        /// Do not ask for confirmation at a terminal
+        #[arg(long, short)]
+        yes: bool,
+    },
     /// Make a fenced cluster serve its clients again
     Unfence {
         /// Do not ask for confirmation
         #[arg(long, short)]
         yes: bool,
     },
-    /// Follow the cluster in --follow, after checking that it has all of this cluster's data
+    /// The same as `start` without URLs
     Resume,
 }
 
@@ -53,18 +91,32 @@ pub fn follow(command: FollowCommand, global: &Global) -> ExitCode {
         let (client, is_json) = (session.client()?, is_json(session.format)?);
         let text = match command {
             FollowCommand::Status => return status(session, &client, is_json).await,
-            FollowCommand::Verify => run(&client, Operation::Verify, false).await?,
-            FollowCommand::Resume => run(&client, Operation::Resume, false).await?,
-            FollowCommand::Promote { dry_run, yes, source_lost } => {
-                promote(&client, source_lost, dry_run, yes).await?
+            FollowCommand::Verify => run(&client, request(Operation::Verify, &[])).await?,
+            FollowCommand::Resume => run(&client, request(Operation::Resume, &[])).await?,
+            FollowCommand::Start { ref urls } => {
+                run(&client, request(Operation::Start, urls)).await?
             }
-            FollowCommand::Fence => {
-                client.fence(0, false).await.map_err(explained)?;
-                let revision = client.follow_status().await.map_err(explained)?.revision;
-                format!(
-                    "Fenced at revision {revision}. The cluster serves only snapshots and followers."
-                )
+            FollowCommand::Stop => run(&client, request(Operation::Stop, &[])).await?,
+            FollowCommand::Relay { ref setting } => {
+                let operation =
+                    if setting == "on" { Operation::RelayOn } else { Operation::RelayOff };
+                run(&client, request(operation, &[])).await?
             }
+            FollowCommand::Restart { ref urls, dry_run, yes } => {
+                let restart = request(Operation::Restart, urls);
+                run_confirmed(&client, restart, (dry_run, yes), "Discard this cluster's keys?")
+                    .await?
+            }
+            FollowCommand::Promote { dry_run, yes, source_lost, force } => {
+                let (operation, question) = match source_lost {
+                    true => (Operation::PromoteWithoutSource, IS_SOURCE_STOPPED),
+                    false => (Operation::Promote, HAVE_CLIENTS_MOVED),
+                };
+                let mut promote = request(operation, &[]);
+                promote.is_forced = force;
+                run_confirmed(&client, promote, (dry_run, yes), question).await?
+            }
+            FollowCommand::Fence { yes } => fence(&client, yes).await?,
             FollowCommand::Unfence { yes } => unfence(&client, yes).await?,
         };
         let line = || json::to_line(&Object::default().field("result", &text));
@@ -73,24 +125,38 @@ pub fn follow(command: FollowCommand, global: &Global) -> ExitCode {
     done.map_or_else(Failure::report, |()| ExitCode::SUCCESS)
 }
 
-async fn promote(
+fn request(operation: Operation, urls: &[String]) -> RunRequest {
+    let mut request = RunRequest::default();
+    request.set_operation(operation);
+    request.urls = urls.iter().map(|url| url.trim().to_owned()).collect();
+    request
+}
+
+/// Shows the result of a dry run and asks the question, unless a flag decides.
+async fn run_confirmed(
     client: &Client,
-    source_lost: bool,
-    dry_run: bool,
-    yes: bool,
+    mut request: RunRequest,
+    (dry_run, yes): (bool, bool),
+    question: &str,
 ) -> Result<String, Failure> {
-    let operation = if source_lost { Operation::PromoteWithoutSource } else { Operation::Promote };
     if !dry_run && !yes {
         require_terminal()?;
-        print_error(run(client, operation, true).await?);
-        ask(if source_lost {
-            "Is the source stopped, and will it stay so?"
-        } else {
-            "A client that stays on a fenced etcd keeps its locks there while others take them here.\n\
-             Is the source a Raft-KV, or can no client reach it directly?"
-        })?;
+        request.is_dry_run = true;
+        print_error(run(client, request.clone()).await?);
+        ask(question)?;
     }
-    run(client, operation, dry_run).await
+    request.is_dry_run = dry_run;
+    run(client, request).await
+}
+
+async fn fence(client: &Client, yes: bool) -> Result<String, Failure> {
+    // Scripts for release 0.2.0 have no --yes.
+    if !yes && require_terminal().is_ok() {
+        ask("The cluster will refuse all reads and writes. Fence it?")?;
+    }
+    client.fence(0, false).await.map_err(explained)?;
+    let revision = client.follow_status().await.map_err(explained)?.revision;
+    Ok(format!("Fenced at revision {revision}. The cluster serves only snapshots and followers."))
 }
 
 async fn unfence(client: &Client, yes: bool) -> Result<String, Failure> {
@@ -104,15 +170,19 @@ async fn unfence(client: &Client, yes: bool) -> Result<String, Failure> {
             "If another cluster has taken this one's place, both will accept writes. Is that one stopped?",
         )?;
     }
+    // Another cluster may have used later revisions, and must not be taken for the newer one.
+    if status.session != 0 && status.fences != [0] {
+        let result = run(client, request(Operation::PromoteWithoutSource, &[])).await?;
+        return Ok(format!("The cluster accepts writes again.\n{result}"));
+    }
     for id in status.fences {
         client.fence(id, true).await.map_err(explained)?;
     }
     Ok("The cluster accepts writes again.".to_owned())
 }
 
-async fn run(client: &Client, operation: Operation, is_dry_run: bool) -> Result<String, Failure> {
-    let mut request = RunRequest::default();
-    (request.operation, request.is_dry_run) = (operation.into(), is_dry_run);
+async fn run(client: &Client, request: RunRequest) -> Result<String, Failure> {
+    let changes_state = request.operation() != Operation::Verify && !request.is_dry_run;
     let (mut step, mut progress) = (String::new(), None);
     let show = |response: &RunResponse| {
         if response.text != step {
@@ -128,9 +198,7 @@ async fn run(client: &Client, operation: Operation, is_dry_run: bool) -> Result<
     };
     client.follow_run(request, show).await.map_err(|error| match error.code() {
         Code::FailedPrecondition => Failure::error(error.message()),
-        Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled
-            if operation != Operation::Verify && !is_dry_run =>
-        {
+        Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled if changes_state => {
             Failure::error(format!("the result is unknown: {}", error.message()))
                 .with_hint("`raft-kv follow status` shows it.")
         }
@@ -189,9 +257,13 @@ fn as_text(status: &StatusResponse) -> String {
         let (revision, source) = (status.promoted_revision, status.source_cluster_id);
         lines.push(("promoted", format!("at revision {revision}, {how} cluster {source:x}")));
     }
-    // The texts quote the source's errors.
-    lines.extend(status.obstacles.iter().map(|it| ("obstacle", it.replace(char::is_control, " "))));
-    lines.iter().map(|(name, value)| format!("{:10}{value}\n", format!("{name}:"))).collect()
+    lines.extend(status.obstacles.iter().map(|it| ("obstacle", it.clone())));
+    lines.extend((!status.next_step.is_empty()).then(|| ("next", status.next_step.clone())));
+    // The texts quote the source's errors and URLs.
+    let line = |(name, value): &(&str, String)| {
+        format!("{:10}{}\n", format!("{name}:"), value.replace(char::is_control, " "))
+    };
+    lines.iter().map(line).collect()
 }
 
 fn as_json(status: &StatusResponse) -> Object {
@@ -207,4 +279,7 @@ fn as_json(status: &StatusResponse) -> Object {
         .field("promoted_revision", status.promoted_revision)
         .field("was_source_lost", status.was_source_lost)
         .field("obstacles", &status.obstacles)
+        .field("generation", status.generation)
+        .field("successor_cluster_id", format!("{:x}", status.successor_cluster_id))
+        .field("next_step", &status.next_step)
 }

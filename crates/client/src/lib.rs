@@ -45,6 +45,9 @@ pub use pages::Pages;
 pub use request::{Delete, Get, Put, SortOrder, SortTarget, prefix_range};
 pub use snapshot::SnapshotStream;
 #[cfg(feature = "tls")]
+#[doc(hidden)]
+pub use tls::HandshakeFailure;
+#[cfg(feature = "tls")]
 pub use tls::Tls;
 pub use to_bytes::ToBytes;
 pub use to_endpoints::ToEndpoints;

@@ -5,6 +5,8 @@ mod files;
 mod session;
 mod verifier;
 
+pub use failure::HandshakeFailure;
+
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -158,7 +160,7 @@ impl Connector {
         let result = timeout_at(deadline, handshake).await;
         result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(|error| {
             let cause = failure::describe(&error, self.tls.files.identity.is_some());
-            io::Error::new(error.kind(), format!("TLS handshake failed: {cause}"))
+            io::Error::new(error.kind(), HandshakeFailure(cause))
         })
     }
 }

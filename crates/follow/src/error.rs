@@ -1,22 +1,51 @@
 //! The reasons why following or an operation stops.
 
 use std::fmt;
+use std::sync::Arc;
 use tonic::{Code, Status};
-
-/// The end of the text of a call that the source has denied.
-const NEEDS_ROOT: &str = "; --follow-user or --follow-cert must name a user with the role root";
 
 /// The reason why following or an operation has stopped. The texts name no value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
     /// Something that may pass, or that an operator can remove.
     Obstacle(String),
+    /// The same, if a connection or a call at the source has failed.
+    Source(Cause, String),
     /// The source has other data than this cluster.
     Difference(String),
     /// The source no longer has all the changes that this cluster lacks.
     HistoryLost,
     /// An entry was void, because another one came first.
     Superseded,
+}
+
+/// The reason why a URL gives no source. Of several URLs, the last cause in this order counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Cause {
+    /// Nothing responds, or the member that does has no quorum.
+    NoResponse,
+    /// The URL leads to this cluster.
+    OwnCluster,
+    /// Another cluster responds.
+    Replaced,
+    /// A process responds, if only by failing the handshake or closing the connection, which is how
+    /// etcd refuses a revoked certificate.
+    Refused,
+    /// The source denies this member's user.
+    Denied,
+    /// The source follows another cluster itself.
+    Standby,
+}
+
+/// Marks a status that [`refusal`] has made.
+#[derive(Debug)]
+struct Refusal;
+
+/// Returns the failure of a connection that a process at the source's address has accepted.
+pub fn refusal(message: impl Into<String>) -> Status {
+    let mut status = Status::unavailable(message);
+    status.set_source(Arc::new(Refusal));
+    status
 }
 
 impl Error {
@@ -33,37 +62,49 @@ impl Error {
 
     /// Converts the failure of a call at the source.
     pub fn of_source(status: Status) -> Error {
+        // etcd reports some denials with other codes.
         let is_denied = matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated)
             || ["etcdserver: user name", "etcdserver: authentication failed", "auth: "]
                 .iter()
                 .any(|text| status.message().starts_with(text));
-        let action = if is_denied { NEEDS_ROOT } else { "" };
-        Error::Obstacle(format!("a call at the source failed: {}{action}", status.message()))
+        let is_refused = status.code() == Code::ResourceExhausted
+            || std::error::Error::source(&status).is_some_and(|it| it.is::<Refusal>());
+        let (cause, action) = match (is_denied, is_refused) {
+            (true, _) => (
+                Cause::Denied,
+                "; --follow-user or --follow-cert must name a user with the role root",
+            ),
+            (_, true) => (Cause::Refused, ""),
+            _ => (Cause::NoResponse, ""),
+        };
+        Error::Source(cause, format!("a call at the source failed: {}{action}", status.message()))
+    }
+
+    /// Returns the cause, if a connection or a call at the source has failed.
+    pub fn cause(&self) -> Option<Cause> {
+        if let Error::Source(cause, _) = self { Some(*cause) } else { None }
     }
 
     /// Returns whether the source has refused this member's user.
     pub fn is_denial(&self) -> bool {
-        matches!(self, Error::Obstacle(text) if text.contains(NEEDS_ROOT))
+        self.cause() == Some(Cause::Denied)
     }
 
-    /// Returns whether a process at the source's address has responded, if only to refuse this member.
-    /// etcd refuses a revoked certificate by closing the connection.
-    pub(crate) fn is_of_response(&self) -> bool {
-        let text = self.to_string();
-        let refusals = [
-            "too many requests",
-            "TLS handshake failed: the ",
-            "lost the connection to the source",
-        ];
-        self.is_denial()
-            || refusals.iter().any(|it| text.contains(it))
-            || text.to_lowercase().contains("certificate")
+    /// Names the URL at which this has happened.
+    pub(crate) fn at(self, url: &str) -> Error {
+        match self {
+            Error::Source(cause, text) => Error::Source(cause, format!("{url}: {text}")),
+            other => other,
+        }
     }
 
     /// Converts the failure of a request at this cluster.
     pub(crate) fn of_own(status: Status) -> Error {
         let action = match status.code() {
-            Code::ResourceExhausted => "; raise the quota, the memory limit or the disk's size",
+            Code::ResourceExhausted => {
+                "; raise the quota, the memory limit or the disk's size. If the source has shrunk, \
+                 run `raft-kv follow restart`"
+            }
             _ => "",
         };
         Error::Obstacle(format!("this cluster cannot commit: {}{action}", status.message()))
@@ -91,7 +132,7 @@ impl From<store::Unreadable> for Error {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Error::Obstacle(text) => f.write_str(text),
+            Error::Obstacle(text) | Error::Source(_, text) => f.write_str(text),
             Error::Difference(text) => write!(f, "this cluster differs from its source: {text}"),
             Error::HistoryLost => f.write_str("the source has compacted changes that are needed"),
             Error::Superseded => f.write_str("the state of following has changed meanwhile; retry"),
@@ -100,3 +141,11 @@ impl fmt::Display for Error {
 }
 
 impl std::error::Error for Error {}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the source has refused the connection")
+    }
+}
+
+impl std::error::Error for Refusal {}

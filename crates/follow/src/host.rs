@@ -1,13 +1,16 @@
 //! The traits through which this crate reaches its member, the network and the disk.
 
 use crate::error::Error;
+use crate::source::Kind;
 use bytes::Bytes;
 use prost::Message;
-use replica::{ClusterState, Following, RequestKind};
+use replica::{ClusterState, FeatureLevel, Following, RequestKind};
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 use store::View;
 use tonic::Status;
+use wire::checkpoint::RequestSizes;
 use wire::log::follow_change::Step;
 use wire::log::follow_report::Finding;
 use wire::log::{FollowChange, FollowReport};
@@ -47,10 +50,20 @@ pub trait Host: Member {
     /// Returns this cluster's id.
     fn cluster_id(&self) -> u64;
 
-    /// Returns the URLs of the source.
+    /// Returns the URLs in this member's `--follow`.
     fn urls(&self) -> &[String];
 
-    /// Connects to one of them, and logs in.
+    /// Returns its other settings.
+    fn settings(&self) -> Settings;
+
+    /// Returns the findings of its probes of the source, and of the other members' probes.
+    fn contact(&self) -> Contact;
+
+    /// Returns whether it has recently relayed a request with this [key](crate::key_hash) or
+    /// [lease](crate::lease_hash).
+    fn has_relayed(&self, hash: u64) -> bool;
+
+    /// Connects to a URL of the source, and logs in.
     async fn connect(&self, url: &str) -> Result<Self::Connection, Status>;
 
     /// Creates a temporary file, if there is space for so many bytes.
@@ -58,6 +71,44 @@ pub trait Host: Member {
 
     /// Returns at least 32 secret random bytes.
     fn secret(&self) -> io::Result<Bytes>;
+}
+
+/// The settings of a member that following depends on.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Settings {
+    /// Whether it has `--follow-relay`.
+    pub relays: bool,
+    /// Whether relaying would give no client its certificate for the source.
+    pub can_relay: bool,
+    /// Whether URLs beside those of its flag may get its password, if it has one.
+    pub may_log_in_anywhere: bool,
+    /// The largest request that it accepts.
+    pub limits: RequestSizes,
+    /// Whether it compacts automatically.
+    pub compacts: bool,
+}
+
+/// A member's knowledge of its source.
+#[derive(Clone, Debug, Default)]
+pub struct Contact {
+    /// The source's revision when it last responded, or 0.
+    pub source_revision: i64,
+    /// The age of the oldest such revision that the store lacks, or of the last if the source is silent.
+    pub lag: Duration,
+    /// The reason why the source does not respond.
+    pub failure: Option<Error>,
+    /// Whether the source has a fence that is not this cluster's.
+    pub is_source_fenced: bool,
+    /// The source's program, while it responds.
+    pub source_kind: Option<Kind>,
+    /// The client URLs that the source advertises.
+    pub source_client_urls: Vec<String>,
+    /// Whether this member has a leader.
+    pub has_quorum: bool,
+    /// Whether the leader has reported that it does not reach the source.
+    pub leader_lacks_source: bool,
+    /// The name of another connected member that has not reported that.
+    pub peer_with_source: Option<String>,
 }
 
 /// A connection that calls the source as root. A fenced Raft-KV still serves its reads.
@@ -111,6 +162,24 @@ impl State {
     pub fn has_reached(&self, revision: i64) -> bool {
         self.following().partial.is_none() && self.store.revision().0 >= revision
     }
+
+    /// Returns whether all members support the steps of a switchover.
+    pub fn can_switch_over(&self) -> bool {
+        self.cluster.feature_level >= FeatureLevel::SWITCHOVER
+    }
+
+    /// Returns the client URLs that this cluster's members advertise.
+    pub(crate) fn client_urls(&self) -> Vec<String> {
+        self.cluster.members.all.iter().flat_map(|it| it.client_urls.iter().cloned()).collect()
+    }
+}
+
+/// Returns the URLs of the source: those of the last command or switchover, then those of the flag.
+pub(crate) fn urls(host: &impl Host) -> Vec<String> {
+    let mut urls = host.state().following().urls.clone();
+    let of_flag: Vec<_> = host.urls().iter().filter(|it| !urls.contains(it)).cloned().collect();
+    urls.extend(of_flag);
+    urls
 }
 
 /// Returns the state with every entry that was committed before the call.
@@ -119,10 +188,15 @@ pub(crate) async fn current(member: &impl Member) -> Result<State, Error> {
     Ok(member.state())
 }
 
+/// Commits a step. Returns false if it was void.
+pub(crate) async fn propose(member: &impl Member, step: Step) -> Result<bool, Status> {
+    let kind = Following::kind_of(&step);
+    member.propose(kind, FollowChange { step: Some(step) }.encode_to_vec().into()).await
+}
+
 /// Commits a step, which must not be void.
 pub(crate) async fn commit(member: &impl Member, step: Step) -> Result<(), Error> {
-    let request = FollowChange { step: Some(step) }.encode_to_vec().into();
-    let is_applied = member.propose(RequestKind::Follow, request).await.map_err(Error::of_own)?;
+    let is_applied = propose(member, step).await.map_err(Error::of_own)?;
     if is_applied { Ok(()) } else { Err(Error::Superseded) }
 }
 

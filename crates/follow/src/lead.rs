@@ -1,14 +1,15 @@
-//! The work of the leader: one session with the source after another.
+//! The work of the leader, which is one session with the source after another, and of every member.
 
 use crate::copy::copy;
 use crate::error::Error;
 use crate::events::Events;
-use crate::fences;
 use crate::host::{Host, Progress, State, commit, current, report};
 use crate::sampling::sample;
-use crate::settings::{poll, poll_users};
+use crate::settings::{self, poll, poll_users, refresh_users};
 use crate::source::Source;
 use crate::spool::Spool;
+use crate::status::needs_source;
+use crate::{direct_clients, fences, succession};
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -36,6 +37,17 @@ pub async fn lead(host: &impl Host, progress: Progress<'_>) -> Infallible {
     }
 }
 
+/// Keeps one primary among this cluster and its old source, and takes part in the checks of
+/// promotions. Every member runs it, whether it leads or not.
+pub async fn guard(host: &impl Host) -> Infallible {
+    tokio::select! {
+        biased;
+        never = succession::watch_old_source(host) => never,
+        never = succession::follow_successor(host) => never,
+        never = direct_clients::explain(host) => never,
+    }
+}
+
 /// The state that one session leaves to the next.
 #[derive(Default)]
 struct Attempts {
@@ -47,20 +59,21 @@ struct Attempts {
     copying_since: Option<Instant>,
 }
 
-fn is_due(state: &State) -> bool {
+fn is_due(host: &impl Host, state: &State) -> bool {
     let following = state.following();
-    following.follows() && following.difference.is_empty()
-        || following.is_unused(&state.store, &state.cluster.auth)
+    needs_source(host, state) && following.difference.is_empty() && !following.is_stopped
 }
 
 async fn follow(host: &impl Host, progress: Progress<'_>) -> Infallible {
     let (mut attempts, mut pause) = (Attempts::default(), RETRY_PAUSE_MIN);
     loop {
-        host.until(is_due).await;
+        let discarded_at = host.until(|state| is_due(host, state)).await.following().discarded_at;
+        let has_ended =
+            |it: &State| !is_due(host, it) || it.following().discarded_at != discarded_at;
         let began = Instant::now();
         let Err(error) = tokio::select! {
             biased;
-            _ = host.until(|state| !is_due(state)) => continue,
+            _ = host.until(has_ended) => continue,
             failed = session(host, &mut attempts, progress) => failed,
         };
         attempts.count += 1;
@@ -79,11 +92,13 @@ async fn note_failure(host: &impl Host, session: u64, error: Error) {
     let (cluster, text) = (host.state().cluster, error.to_string());
     let finding = match error {
         Error::Difference(difference) => Finding::Difference(difference),
-        Error::Obstacle(obstacle) if obstacle != cluster.following.obstacle => {
+        Error::Obstacle(obstacle) | Error::Source(_, obstacle)
+            if obstacle != cluster.following.obstacle =>
+        {
             Finding::Obstacle(obstacle)
         }
         Error::HistoryLost => return info!("{text}; copying it again"),
-        Error::Obstacle(_) | Error::Superseded => return,
+        Error::Obstacle(_) | Error::Source(..) | Error::Superseded => return,
     };
     warn!("following has stopped: {text}");
     // The next session finds the same.
@@ -133,6 +148,22 @@ async fn session<H: Host>(
     }
 }
 
+/// Runs each periodic activity once, because the obstacle may be that of any of them.
+async fn rehearse<H: Host>(
+    host: &H,
+    source: &Source<H::Connection>,
+    session: u64,
+) -> Result<(), Error> {
+    let version = source.auth_version().await?;
+    if version != Some(host.state().cluster.auth.version()) {
+        refresh_users(host, source, session).await?;
+    }
+    settings::commit(host, session, settings::leases(host, source, 0).await?).await?;
+    settings::copy_limits(host, source).await?;
+    let known = host.state().store.compacted();
+    source.compacted_after(known).await.map(drop)
+}
+
 async fn stay_current<H: Host>(
     host: &H,
     source: &Source<H::Connection>,
@@ -148,6 +179,7 @@ async fn stay_current<H: Host>(
         host.until(|state| state.has_reached(next)).await;
         info!(source = format_args!("{:x}", source.cluster), revision, "following the source");
         if !host.state().following().obstacle.is_empty() {
+            rehearse(host, source, session).await?;
             report(host, session, Finding::Obstacle(String::new())).await?;
         }
         sample(host, source, session).await

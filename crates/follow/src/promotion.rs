@@ -1,13 +1,17 @@
 //! A planned promotion: checks, then the cutover, during which the source refuses writes.
 
+use crate::direct_clients::refuse_direct_clients;
 use crate::error::Error;
 use crate::fences::lift_given_up;
 use crate::host::{Connection, Host, Member, Progress, commit, current};
-use crate::operations::{catch_up_with, connect_following, verify_with};
+use crate::limits::{compaction_warning, refuse_lower_limits};
+use crate::operations::{catch_up_with, connect_following};
 use crate::settings;
 use crate::source::{Kind, Source};
+use crate::verification::verify_with;
 use bytes::Bytes;
 use proto::etcdserverpb::AlarmType;
+use proto::follow::{RunRequest, State};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
@@ -24,6 +28,9 @@ const LAG_MAX: Duration = Duration::from_millis(500);
 const REFRESHED_LEASES_MAX: usize = 256;
 /// The attempts to commit the end of a failed cutover, after which it is left to the leader.
 const ABORTS_MAX: usize = 5;
+/// The time for which the result waits until the old primary follows this cluster.
+const REVERSAL_TIMEOUT: Duration = Duration::from_secs(5);
+const REVERSAL_POLL: Duration = Duration::from_millis(20);
 
 /// Returns a random number from which the ids of attempts can count. None of them is 0.
 pub(crate) fn first_attempt(host: &impl Host) -> Result<u64, Error> {
@@ -31,19 +38,19 @@ pub(crate) fn first_attempt(host: &impl Host) -> Result<u64, Error> {
     Ok(secret.iter().fold(0, |number: u64, byte| number << 8 | u64::from(*byte)) >> 2 | 1 << 61)
 }
 
-/// Fences the source and takes over from it, and describes the result. If the future is dropped during
-/// the cutover, the leader undoes it.
-///
-/// # Errors
-/// The text says whether anything has changed.
-pub async fn promote<H: Host>(
+/// Fences the source and takes over from it, and describes the result.
+pub(crate) async fn promote<H: Host>(
     host: &H,
-    is_dry_run: bool,
+    request: &RunRequest,
     progress: Progress<'_>,
 ) -> Result<String, Error> {
     let source = connect_following(host).await?;
     progress("checking both clusters", 0, 0);
     check(host, &source).await?;
+    if !request.is_forced {
+        refuse_lower_limits(host).await?;
+        refuse_direct_clients(host, &source, progress).await?;
+    }
     let cluster = current(host).await?.cluster;
     let (following, version) = (&cluster.following, source.auth_version().await?);
     let mut users = Bytes::new();
@@ -59,8 +66,11 @@ pub async fn promote<H: Host>(
         }
     }
     let revision = catch_up_with(host, &source, LAG_MAX).await?.store.revision().0;
-    if is_dry_run {
-        return Ok(format!("Ready for promotion at revision {revision}. Nothing was changed."));
+    let warning = compaction_warning(host);
+    if request.is_dry_run {
+        return Ok(format!(
+            "Ready for promotion at revision {revision}. Nothing was changed.{warning}"
+        ));
     }
     progress(CUTTING_OVER, 0, 0);
     let (attempt, user_changes) = (following.next_attempt(), following.user_changes);
@@ -74,10 +84,52 @@ pub async fn promote<H: Host>(
     let (revision, milliseconds) =
         (host.state().following().promoted_at, began.elapsed().as_millis());
     info!(revision, milliseconds, "this cluster was promoted, and accepts writes");
+    let reversal = timeout(REVERSAL_TIMEOUT, reversal(&source)).await.ok().flatten();
+    let reversal =
+        reversal.unwrap_or("The source is fenced; stop it, or make it a standby.".into());
     Ok(format!(
-        "Promoted at revision {revision}. Writes paused for at most {milliseconds} ms. The source is \
-         fenced; stop it, or make it a standby."
+        "Promoted at revision {revision}. Writes paused for at most {milliseconds} ms. {reversal}{warning}"
     ))
+}
+
+/// Waits until the old primary follows this cluster or has failed to, and describes that.
+async fn reversal(source: &Source<impl Connection>) -> Option<String> {
+    while source.kind == Kind::RaftKv {
+        let status = source.follow_status().await.ok().filter(|it| it.session != 0)?;
+        if status.state() != State::Fenced {
+            let relays = if status.is_relaying { ", and relays its clients" } else { "" };
+            let follows = status.state() == State::Following;
+            return follows.then(|| format!("The old primary now follows this cluster{relays}."));
+        }
+        // The first obstacle only names the successor.
+        if status.obstacles.len() > 1 {
+            return Some(
+                "The source is fenced, and cannot follow this cluster yet; see `raft-kv follow \
+                 status` there."
+                    .to_owned(),
+            );
+        }
+        sleep(REVERSAL_POLL).await;
+    }
+    None
+}
+
+/// Fails unless all URLs of the flag respond, or all of the last command. An etcd member that is down
+/// may return with its old client port. Raft-KV needs only its quorum, because it serves no client
+/// without one.
+async fn require_all_members(host: &impl Host, cluster: u64) -> Result<(), Error> {
+    let (of_command, mut result) = (host.state().following().urls.clone(), Ok(()));
+    for urls in [&of_command, host.urls()].into_iter().filter(|it| !it.is_empty()) {
+        let ask = async |url: &String| {
+            Source::at(host, url).await?.require(cluster).map_err(|it| it.at(url))
+        };
+        result = futures_util::future::join_all(urls.iter().map(ask)).await.into_iter().collect();
+        if result.is_ok() {
+            break;
+        }
+    }
+    result
+        .map_err(|error| Error::Obstacle(format!("every member in --follow must respond: {error}")))
 }
 
 async fn check<H: Host>(host: &H, source: &Source<H::Connection>) -> Result<(), Error> {
@@ -87,11 +139,8 @@ async fn check<H: Host>(host: &H, source: &Source<H::Connection>) -> Result<(), 
     if !host.state().cluster.alarms.is_empty() {
         return Err(Error::obstacle("this cluster has an alarm; see `raft-kv alarm list`"));
     }
-    for url in host.urls() {
-        let member = Source::at(host, url).await.map_err(|error| {
-            Error::Obstacle(format!("every member in --follow must respond: {error}"))
-        })?;
-        member.require(source.cluster)?;
+    if source.kind == Kind::Etcd {
+        require_all_members(host, source.cluster).await?;
     }
     lift_given_up(host, source).await?;
     // A source without space cannot be worse off, but one with corrupt data must not be trusted.

@@ -69,15 +69,24 @@ pub(crate) async fn poll_users<H: Host>(
         if is_due {
             let began = Instant::now();
             user_changes = cluster.following.user_changes;
-            let snapshot = Download::begin(source).await?.finish(host, &|_, _, _| {}).await?;
-            let users = changed_users(host, &snapshot.auth)?;
-            drop(snapshot);
-            commit(host, session, CopiedSettings { users, ..CopiedSettings::default() }).await?;
+            refresh_users(host, source, session).await?;
             (read_at, took) = (Instant::now(), began.elapsed());
             // A script that changes many users causes few snapshots.
             sleep(2 * took).await;
         }
     }
+}
+
+/// Reads the users and roles from a snapshot, and commits them if they have changed.
+pub(crate) async fn refresh_users<H: Host>(
+    host: &H,
+    source: &Source<H::Connection>,
+    session: u64,
+) -> Result<(), Error> {
+    let snapshot = Download::begin(source).await?.finish(host, &|_, _, _| {}).await?;
+    let users = changed_users(host, &snapshot.auth)?;
+    drop(snapshot);
+    commit(host, session, CopiedSettings { users, ..CopiedSettings::default() }).await
 }
 
 /// Commits what has changed, if anything.

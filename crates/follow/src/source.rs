@@ -1,13 +1,13 @@
 //! The calls at one member of the source.
 
 use crate::error::Error;
-use crate::host::{Connection, Host, Stream as _};
+use crate::host::{Connection, Stream as _};
 use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{self as pb, AlarmType};
-use proto::follow::{FenceRequest, State, StatusRequest, StatusResponse};
+use proto::follow::{FenceRequest, StatusRequest, StatusResponse};
 use std::time::Duration;
 use tokio::time::timeout;
 use tonic::{Code, Status};
@@ -15,12 +15,8 @@ use tonic::{Code, Status};
 /// The time in which the source must respond. It includes an election there.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The reason why a standby is refused as a source.
-pub(crate) const IS_STANDBY: &str = "it follows another cluster itself";
-
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
-const FOLLOW_STATUS: &str = "/raftkv.follow.v1.Follow/Status";
 
 /// The program that the source runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,82 +37,16 @@ pub struct Source<C> {
     pub kind: Kind,
     /// The id of its cluster.
     pub cluster: u64,
+    /// Whether that cluster followed another when the connection began.
+    pub(crate) is_standby: bool,
 }
 
 /// Returns a read that costs nothing, and whose header has the revision.
-fn probe() -> pb::RangeRequest {
+pub(crate) fn probe() -> pb::RangeRequest {
     pb::RangeRequest { key: "raft-kv/follow".into(), count_only: true, ..Default::default() }
 }
 
 impl<C: Connection> Source<C> {
-    /// Connects to the first URL that responds, beginning with the one at `first`.
-    ///
-    /// # Errors
-    /// The failure at each URL.
-    pub async fn any<H: Host<Connection = C>>(host: &H, first: u64) -> Result<Source<C>, Error> {
-        let (urls, mut failures) = (host.urls(), Vec::new());
-        for url in urls.iter().cycle().skip(first as usize % urls.len().max(1)).take(urls.len()) {
-            match Source::at(host, url).await {
-                Ok(source) => return Ok(source),
-                Err(error) => failures.push(error.to_string()),
-            }
-        }
-        // In any order of the attempts, the same failures make the same obstacle.
-        failures.sort();
-        Err(Error::Obstacle(failures.join("; ")))
-    }
-
-    /// Connects to one URL, which must not lead to this cluster.
-    pub(crate) async fn at<H: Host<Connection = C>>(
-        host: &H,
-        url: &str,
-    ) -> Result<Source<C>, Error> {
-        let identified = async {
-            let connection = timeout(CALL_TIMEOUT, host.connect(url)).await.map_err(timed_out)?;
-            let mut source = Source { connection: connection?, kind: Kind::RaftKv, cluster: 0 };
-            source.identify(host.cluster_id()).await.map(|()| source)
-        };
-        identified.await.map_err(|it| Error::Obstacle(format!("{url}: {}", Error::of_source(it))))
-    }
-
-    async fn identify(&mut self, own_cluster: u64) -> Result<(), Status> {
-        let status = implemented(self.call(FOLLOW_STATUS, StatusRequest::default()).await)?;
-        if let Some(StatusResponse { cluster_id, state, .. }) = status {
-            let is_primary = [State::Primary, State::Promoted, State::Fenced].map(i32::from);
-            if cluster_id != own_cluster && !is_primary.contains(&state) {
-                return Err(Status::failed_precondition(IS_STANDBY));
-            }
-            self.cluster = cluster_id;
-        } else {
-            let progress = self.call::<()>("/raftkv.members.v1.Members/Progress", ()).await;
-            self.kind = implemented(progress)?.map_or(Kind::Etcd, |()| Kind::OldRaftKv);
-            let response: pb::RangeResponse = self.call(RANGE, probe()).await?;
-            self.cluster = response.header.unwrap_or_default().cluster_id;
-        }
-        if self.cluster == own_cluster || self.cluster == 0 {
-            return Err(Status::failed_precondition(
-                "it has this cluster's id; name the source's own port, and give the two clusters \
-                 different values of --initial-cluster-token",
-            ));
-        }
-        Ok(())
-    }
-
-    /// Fails unless this is the cluster that was followed so far, if any.
-    ///
-    /// # Errors
-    /// An obstacle that names the action.
-    pub fn require(&self, cluster: u64) -> Result<(), Error> {
-        if cluster == 0 || self.cluster == cluster {
-            return Ok(());
-        }
-        Err(Error::Obstacle(format!(
-            "--follow leads to cluster {:x}, but the source is {cluster:x}; correct --follow, or \
-             run `raft-kv follow resume` if that cluster has taken the source's place",
-            self.cluster
-        )))
-    }
-
     pub(crate) async fn call<A: Message + Default>(
         &self,
         path: &'static str,
@@ -160,13 +90,14 @@ impl<C: Connection> Source<C> {
         Ok(u64::try_from(revisions).is_ok_and(|revisions| revisions > raft_index))
     }
 
-    /// Reads keys; `None` if their revision is compacted.
+    /// Reads keys; `None` if their revision is compacted. The read is linearizable, because etcd's
+    /// proxy caches the others, and the member that serves it may be behind.
     pub(crate) async fn range(
         &self,
         range: pb::RangeRequest,
     ) -> Result<Option<pb::RangeResponse>, Error> {
-        match self.call(RANGE, pb::RangeRequest { serializable: true, ..range }).await {
-            Err(status) if status.message().ends_with("has been compacted") => Ok(None),
+        match self.call(RANGE, range).await {
+            Err(status) if status.message().ends_with(proto::texts::COMPACTED) => Ok(None),
             response => response.map(Some).map_err(Error::of_source),
         }
     }
@@ -214,7 +145,21 @@ impl<C: Connection> Source<C> {
 
     /// Returns the status of following at a Raft-KV.
     pub(crate) async fn follow_status(&self) -> Result<StatusResponse, Error> {
-        self.call(FOLLOW_STATUS, StatusRequest::default()).await.map_err(Error::of_source)
+        self.status_call().await.map_err(Error::of_source)
+    }
+
+    pub(crate) async fn status_call(&self) -> Result<StatusResponse, Status> {
+        self.call("/raftkv.follow.v1.Follow/Status", StatusRequest::default()).await
+    }
+
+    /// Returns the source's members.
+    ///
+    /// # Errors
+    /// When the source does not respond.
+    pub async fn members(&self) -> Result<Vec<pb::Member>, Error> {
+        let list =
+            self.call::<pb::MemberListResponse>("/etcdserverpb.Cluster/MemberList", ()).await;
+        Ok(implemented(list).map_err(Error::of_source)?.unwrap_or_default().members)
     }
 
     /// Returns the active alarms, including etcd's fences.
@@ -243,8 +188,7 @@ impl<C: Connection> Source<C> {
     pub async fn followers_fences(&self) -> Result<Vec<u64>, Error> {
         let mut fences = self.fences().await?;
         if self.kind != Kind::RaftKv && !fences.is_empty() {
-            let list = self.call("/etcdserverpb.Cluster/MemberList", ()).await;
-            let pb::MemberListResponse { members, .. } = list.map_err(Error::of_source)?;
+            let members = self.members().await?;
             fences.retain(|id| *id != 0 && members.iter().all(|member| member.id != *id));
         }
         Ok(fences)
@@ -260,16 +204,19 @@ impl<C: Connection> Source<C> {
 
     /// Makes the source refuse writes, or `lifts` that. After an error it may still happen.
     pub(crate) async fn fence(&self, id: u64, lifts: bool) -> Result<(), Error> {
-        let done = if self.kind == Kind::RaftKv {
+        if self.kind == Kind::RaftKv {
             let mut request = FenceRequest::default();
             (request.id, request.lifts) = (id, lifts);
-            self.call::<()>("/raftkv.follow.v1.Follow/Fence", request).await
-        } else {
-            let action = if lifts { AlarmAction::Deactivate } else { AlarmAction::Activate }.into();
-            let alarm = AlarmType::Corrupt.into();
-            self.call::<()>(ALARM, pb::AlarmRequest { action, member_id: id, alarm }).await
-        };
-        done.map_err(Error::of_source)
+            return self.request_fence(request).await;
+        }
+        let action = if lifts { AlarmAction::Deactivate } else { AlarmAction::Activate }.into();
+        let request = pb::AlarmRequest { action, member_id: id, alarm: AlarmType::Corrupt.into() };
+        self.call(ALARM, request).await.map_err(Error::of_source)
+    }
+
+    /// Does the same at a Raft-KV.
+    pub(crate) async fn request_fence(&self, request: FenceRequest) -> Result<(), Error> {
+        self.call("/raftkv.follow.v1.Follow/Fence", request).await.map_err(Error::of_source)
     }
 }
 

@@ -4,6 +4,18 @@ use std::io::{self, ErrorKind};
 
 use rustls::{AlertDescription as Alert, CertificateError, Error};
 
+/// The error inside an [`io::Error`] if the server has accepted the connection, and TLS has then failed.
+#[derive(Debug)]
+pub struct HandshakeFailure(pub(super) String);
+
+impl std::fmt::Display for HandshakeFailure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "TLS handshake failed: {}", self.0)
+    }
+}
+
+impl std::error::Error for HandshakeFailure {}
+
 /// Names the check that failed. `has_identity` tells whether there is a client certificate.
 pub(super) fn describe(error: &io::Error, has_identity: bool) -> String {
     let Some(error) = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) else {

@@ -125,6 +125,8 @@ impl World {
     pub fn restart(self: &Rc<World>, member: usize) {
         self.cluster.members[member].tasks.take().iter().for_each(AbortHandle::abort);
         self.spawn_at(member, Rc::clone(self).apply_log(member));
+        let host = SimHost::new(self, member);
+        self.spawn_at(member, async move { follow::guard(&host).await });
         self.spawn_at(member, lead_when_elected(SimHost::new(self, member)));
     }
 

@@ -84,6 +84,19 @@ impl Host for SimHost {
         &*URLS
     }
 
+    fn settings(&self) -> follow::Settings {
+        let limits = wire::checkpoint::RequestSizes { bytes: u64::MAX, txn_ops: u64::MAX };
+        follow::Settings { limits, ..Default::default() }
+    }
+
+    fn contact(&self) -> follow::Contact {
+        follow::Contact::default()
+    }
+
+    fn has_relayed(&self, _: u64) -> bool {
+        false
+    }
+
     async fn connect(&self, _: &str) -> Result<SimHost, Status> {
         Ok(self.clone())
     }

@@ -5,6 +5,7 @@ use crate::host::SimHost;
 use crate::machine::Operation;
 use crate::world::{World, ms};
 use follow::Error;
+use proto::follow::RunRequest;
 use std::rc::Rc;
 use std::time::Duration;
 use store::Command;
@@ -38,13 +39,15 @@ impl World {
             let progress = |step, _, _| {
                 world.trap.borrow_mut().is_cutting_over |= step == follow::CUTTING_OVER;
             };
-            let result = match order {
-                Order::Verify => follow::verify(&host, &progress).await,
-                Order::Promote => follow::promote(&host, false, &progress).await,
-                Order::DryRun => follow::promote(&host, true, &progress).await,
-                Order::TakeOver => follow::take_over(&host, false).await,
-                Order::Resume => follow::resume(&host, &progress).await,
-            };
+            let mut request = RunRequest::default();
+            request.is_dry_run = order == Order::DryRun;
+            request.set_operation(match order {
+                Order::Verify => proto::follow::Operation::Verify,
+                Order::Promote | Order::DryRun => proto::follow::Operation::Promote,
+                Order::TakeOver => proto::follow::Operation::PromoteWithoutSource,
+                Order::Resume => proto::follow::Operation::Resume,
+            });
+            let result = follow::operate(&host, &request, &progress).await;
             world.trace(format_args!("{order:?} at member {member}: {result:?}"));
             world.trap.borrow_mut().is_cutting_over &= order != Order::Promote;
             world.check_result(order, &result, before);

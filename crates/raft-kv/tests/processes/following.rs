@@ -1,7 +1,10 @@
 //! Clusters that follow etcd or another Raft-KV, relay their clients to it, and take over from it.
 //! All of them require mutual TLS, and have users.
 
+mod commands;
 mod from_etcd;
+mod promotion_checks;
 mod relay;
 mod site;
 pub mod standby;
+mod switchover;

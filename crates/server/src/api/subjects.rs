@@ -56,6 +56,12 @@ pub(super) fn follow_operation(request: Bytes, subject: &mut Subject) {
     let request: follow::RunRequest = read(request);
     subject.details.push(("operation", request.operation().as_str_name().into()));
     add_number(subject, "dry_run", request.is_dry_run);
+    if request.is_forced {
+        add_number(subject, "force", request.is_forced);
+    }
+    if !request.urls.is_empty() {
+        subject.details.push(("urls", request.urls.join(",").into()));
+    }
 }
 
 pub(super) fn range(request: Bytes, subject: &mut Subject) {

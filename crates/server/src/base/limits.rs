@@ -578,6 +578,8 @@ pub const RELAY_LASTING_WINDOW_BYTES: u32 = 16 << 10;
 pub const RELAYED_EVENT_BYTES_MAX: usize = 4 << 20;
 /// Time between two looks for the fence of another follower at etcd, which commits an entry for each.
 pub const SOURCE_FENCE_INTERVAL: Duration = Duration::from_secs(10);
+/// A relay remembers the last keys that it has put, and the last leases: this many to twice as many.
+pub const RELAYED_HASHES_MAX: usize = 28_000;
 /// Free disk space that the temporary files of following leave.
 pub const FOLLOW_FREE_BYTES_MIN: u64 = 256 << 20;
 /// Time between two reads with which a member measures its lag.

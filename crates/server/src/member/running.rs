@@ -146,7 +146,7 @@ impl Running {
         }
         let state = service.published.load_full();
         let is_own = state.cluster.following.source == 0 && !state.cluster.following.was_fenced;
-        if service.config.follow.is_some() && is_own && !service.needs_source(&state) {
+        if !service.config.follow.urls.is_empty() && is_own && !service.needs_source(&state) {
             service.setup.halt.report(Exit::CannotFollow);
             return std::future::pending().await;
         }

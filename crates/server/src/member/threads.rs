@@ -147,6 +147,7 @@ fn new_service(
         continuity: Default::default(),
         link: Default::default(),
         source_rights: Default::default(),
+        relayed: Default::default(),
         follow_jobs: Default::default(),
         has_drained: SetOnce::new(),
     });

@@ -70,7 +70,7 @@ impl fmt::Display for Exit {
             Exit::NoTokenKey => f.write_str("cannot generate a key for tokens"),
             Exit::CannotFollow => f.write_str(
                 "cannot follow: this cluster already has data. Remove --follow, or start all members \
-                 with empty data directories. To reverse a switchover, fence this cluster first",
+                 with empty data directories. A switchover needs only the other --follow-* flags",
             ),
             Exit::Unrepaired(damage) => write!(
                 f,

@@ -4,9 +4,11 @@ use crate::base::limits::SPACE_INTERVAL;
 use crate::node::shared::Shared;
 use crate::node::threads::inbox::NodeInbox;
 use crate::rpc::call::status;
+use follow::Host as _;
 use proto::etcdserverpb::AlarmMember;
 use replica::{AlarmKind, FollowingVitals, Input, NodeEvent, ReadState};
 use std::sync::Arc;
+use std::time::Duration;
 use tonic::Status;
 use tracing::info;
 use wire::checkpoint::following::Phase;
@@ -19,6 +21,8 @@ pub struct Continuity {
     pub is_fenced: bool,
     /// Whether this member sends its clients' calls to the source.
     pub relays: bool,
+    /// Whether it serves a copy that has stopped following its source, or is far behind.
+    pub is_stale: bool,
 }
 
 fn differs() -> Status {
@@ -33,19 +37,32 @@ impl Shared {
     pub fn needs_source(&self, state: &ReadState) -> bool {
         let following = &state.cluster.following;
         following.follows()
-            || self.config.follow.is_some() && following.is_unused(&state.view, &state.cluster.auth)
+            || !self.config.follow.urls.is_empty()
+                && following.is_unused(&state.view, &state.cluster.auth)
     }
 
     /// Returns whether the cluster decides about its own data.
     #[inline]
     pub fn is_primary(&self, state: &ReadState) -> bool {
         state.cluster.following.is_primary()
-            && (self.config.follow.is_none() || !self.needs_source(state))
+            && (self.config.follow.urls.is_empty() || !self.needs_source(state))
     }
 
     /// Returns whether the source serves this member's clients.
     pub fn relays(&self, state: &ReadState) -> bool {
-        self.config.follow.as_ref().is_some_and(|it| it.relays) && self.needs_source(state)
+        self.would_relay(state) && self.needs_source(state)
+    }
+
+    /// Returns whether this member relays while its cluster follows another.
+    pub fn would_relay(&self, state: &ReadState) -> bool {
+        let config = &self.config.follow;
+        state.cluster.following.relays.unwrap_or(config.relays) && config.can_relay
+    }
+
+    /// Returns whether this member keeps a connection to the source, or to the cluster's successor.
+    pub fn probes_source(&self, state: &ReadState) -> bool {
+        let following = &state.cluster.following;
+        !following.is_stopped && (self.needs_source(state) || following.successor.is_some())
     }
 
     /// Refuses a write, or a renewal, unless this cluster decides about it.
@@ -92,20 +109,39 @@ impl Shared {
         let mut reported = FollowingVitals::default();
         loop {
             let (changed, state) = (self.following_changed.notified(), self.published.load_full());
-            let follows =
-                self.needs_source(&state) && state.cluster.following.difference.is_empty();
+            let (following, probes) = (&state.cluster.following, self.probes_source(&state));
+            let follows = self.needs_source(&state) && following.difference.is_empty();
             let is_full =
                 state.cluster.alarms.iter().any(|it| it.cause.kind() == AlarmKind::NoSpace);
-            drop(state);
+            let has_urls = !(following.urls.is_empty() && self.config.follow.urls.is_empty());
             let vitals = FollowingVitals {
                 refuses_clients: follows && !is_full && self.check_following().is_err(),
-                lacks_source: follows && (self.config.follow.is_none() || self.link.is_lost()),
+                lacks_source: following.is_stopped || probes && (!has_urls || self.link.is_lost()),
             };
+            let is_stale = self.is_stale(&state);
+            drop(state);
+            self.continuity
+                .send_if_modified(|it| std::mem::replace(&mut it.is_stale, is_stale) != is_stale);
             if std::mem::replace(&mut reported, vitals) != vitals {
                 let _ = inbox.send(NodeEvent::Inputs(vec![Input::Following(vitals)]).into());
             }
-            if follows { tokio::time::sleep(SPACE_INTERVAL).await } else { changed.await }
+            if probes { tokio::time::sleep(SPACE_INTERVAL).await } else { changed.await }
         }
+    }
+
+    fn is_stale(&self, state: &ReadState) -> bool {
+        let following = &state.cluster.following;
+        if !following.follows() || self.relays(state) {
+            return false;
+        }
+        let contact = self.follow_host().contact();
+        // The leader may copy although this member lacks the link.
+        let lag = match contact.failure {
+            None => contact.lag,
+            Some(_) if contact.leader_lacks_source => self.link.failing_for(),
+            Some(_) => Duration::ZERO,
+        };
+        following.is_stopped || !following.difference.is_empty() || lag >= follow::STALE_LAG
     }
 
     /// Completes a read barrier: a standby must also reach its source's current revision.
@@ -171,11 +207,17 @@ impl Shared {
         }
     }
 
-    /// Returns the part of a state that ends lasting calls.
+    /// Returns the part of a state that ends lasting calls. Only [`Shared::report_following`] knows
+    /// whether the copy is stale.
     pub fn continuity_of(&self, state: &ReadState) -> Continuity {
         let following = &state.cluster.following;
         let is_fenced = following.phase() == Phase::Fenced;
-        Continuity { jumps: following.jumps, is_fenced, relays: self.relays(state) }
+        Continuity {
+            jumps: following.jumps,
+            is_fenced,
+            relays: self.relays(state),
+            is_stale: false,
+        }
     }
 
     /// Wakes those who wait for a state that was just published.
@@ -185,14 +227,15 @@ impl Shared {
             (state.status.leader, state.has_quorum, state.cluster.feature_level)
         };
         let has_changed = !std::ptr::eq(was, is) && was != is;
-        if has_changed
-            || self.config.follow.is_some() && (!is.is_primary() || status(before) != status(now))
-        {
+        if has_changed || !is.is_primary() || status(before) != status(now) {
             self.following_changed.notify_waiters();
         }
-        if has_changed || self.config.follow.is_some() {
+        if has_changed || !self.config.follow.urls.is_empty() {
             let new = self.continuity_of(now);
-            self.continuity.send_if_modified(|old| std::mem::replace(old, new) != new);
+            self.continuity.send_if_modified(|old| {
+                let new = Continuity { is_stale: old.is_stale && is.follows(), ..new };
+                std::mem::replace(old, new) != new
+            });
         }
         if was.discarded_at != is.discarded_at {
             self.compaction_hashes.clear();

@@ -12,7 +12,7 @@ use crate::node::following::Continuity;
 use crate::node::lease_ids::LeaseIds;
 use crate::node::peers::releases::Releases;
 use crate::node::setup::Setup;
-use crate::node::source::{Link, SourceRights};
+use crate::node::source::{Link, RelayedLately, SourceRights};
 use crate::node::threads::compaction_hashes::CompactionHashes;
 use crate::node::threads::following::Job;
 use crate::node::threads::pending_requests;
@@ -99,6 +99,8 @@ pub struct Shared {
     pub link: Link,
     /// The rights that certificates have there.
     pub source_rights: SourceRights,
+    /// The keys and leases of relayed requests, for the checks of a promotion.
+    pub relayed: RelayedLately,
     /// The queue of the thread that follows, if the member has one.
     pub follow_jobs: OnceLock<mpsc::Sender<Job>>,
     /// Set when the calls of clients have ended at a member that stops.
@@ -170,12 +172,16 @@ impl Shared {
         let is_leaderless = |contact: &LeaderContact| *contact == LeaderContact::LongAbsent;
         let mut continuity = self.continuity.subscribe();
         let jumps = continuity.borrow().jumps;
-        let is_broken =
-            |it: &Continuity| needs.service && it.is_fenced || needs.history && it.jumps != jumps;
+        let failure = |it: &Continuity| match it {
+            _ if needs.service && it.is_fenced => Some(status::fenced()),
+            _ if it.jumps != jumps => Some(status::copying()),
+            // By requiring a leader, a client asks to be told of a member that is not current.
+            _ => (needs.leader && it.is_stale).then(status::no_leader),
+        };
         tokio::select! {
             biased;
-            Ok(now) = continuity.wait_for(is_broken), if needs.history => {
-                Err(if now.is_fenced { status::fenced() } else { status::copying() })
+            Ok(now) = continuity.wait_for(|it| failure(it).is_some()), if needs.history => {
+                Err(failure(&now).unwrap_or_else(status::copying))
             }
             _ = stopped.wait_for(|stopped| *stopped) => Err(status::stopped()),
             _ = contact.wait_for(is_leaderless), if needs.leader => Err(status::no_leader()),

@@ -77,8 +77,8 @@ pub struct Config {
     pub(crate) sizes: Sizes,
     /// Continuous backup, if it is on.
     pub(crate) backup: Option<BackupConfig>,
-    /// The cluster that this one follows, if any.
-    pub(crate) follow: Option<FollowConfig>,
+    /// The cluster that this one follows, if any, and the credentials for it.
+    pub(crate) follow: FollowConfig,
     /// Time in which the member reads everything on its disk once, to find damage.
     pub scrub_interval: Duration,
     /// Interval in which quiet watchers that ask for it are told how far they are.

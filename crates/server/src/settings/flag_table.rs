@@ -258,12 +258,12 @@ pub static FLAGS: &[Flag] = &[
     )
     .of(ValueType::Duration).own(),
     served("follow", "", "client URLs of an etcd or Raft-KV that this new cluster copies and keeps following").own(),
-    served("follow-cacert", "", "CA file that verifies the members in --follow").own(),
-    served("follow-cert", "", "client certificate file for the members in --follow").own(),
+    served("follow-cacert", "", "CA file that verifies the members of the followed cluster").own(),
+    served("follow-cert", "", "client certificate file for the followed cluster").own(),
     served("follow-key", "", "key file of --follow-cert").own(),
     served("follow-user", "", "user with the role root in the followed cluster").own(),
     served("follow-password-file", "", "file whose first line is the password of --follow-user").own(),
-    served("follow-relay", "false", "send clients' calls to the followed cluster until the promotion")
+    served("follow-relay", "false", "send clients' calls to the followed cluster, unless `follow relay` has decided")
         .of(ValueType::Switch).own(),
     served(
         "heartbeat-interval",

@@ -8,20 +8,10 @@ use raft_kv_client::transport::Endpoint;
 use raft_kv_client::{Options, Tls};
 use std::path::{Path, PathBuf};
 
-/// The flags that need `--follow`.
-const DEPENDENT: [&str; 6] = [
-    "follow-cacert",
-    "follow-cert",
-    "follow-key",
-    "follow-user",
-    "follow-password-file",
-    "follow-relay",
-];
-
 /// The source, and how this member calls it.
 #[derive(Clone, Debug)]
 pub struct FollowConfig {
-    /// The client URLs of its members.
+    /// The client URLs of its members; none without `--follow`.
     pub urls: Vec<String>,
     /// The TLS of the connections.
     pub options: Options,
@@ -31,6 +21,8 @@ pub struct FollowConfig {
     pub login: Option<(String, PathBuf)>,
     /// Whether the source serves this member's clients until the promotion.
     pub relays: bool,
+    /// Whether every client presents a certificate, or this member presents none to the source.
+    pub can_relay: bool,
 }
 
 impl FollowConfig {
@@ -38,22 +30,34 @@ impl FollowConfig {
     pub fn has_certificate(&self) -> bool {
         self.certificate_files.iter().any(|(flag, _)| *flag == "follow-cert")
     }
+
+    /// Returns whether only a server with a certificate of the operator's CA can get the password.
+    pub fn verifies_source(&self) -> bool {
+        self.certificate_files.iter().any(|(flag, _)| *flag == "follow-cacert")
+    }
+
+    /// Returns the endpoint of a URL.
+    ///
+    /// # Errors
+    /// When it is malformed, or would not use the TLS flags.
+    pub fn endpoint(&self, url: &str) -> Result<Endpoint, String> {
+        if !self.certificate_files.is_empty() && url.starts_with("http://") {
+            return Err(format!("{url} would not use the TLS flags of --follow; write https"));
+        }
+        Endpoint::new(url, &self.options).map_err(|error| error.to_string())
+    }
 }
 
-/// Reads the flags; `None` without `--follow`.
+/// Reads the flags. A primary needs the credentials alone, to follow its standby after a switchover.
 ///
 /// # Errors
 /// The first value or file that cannot be used.
 pub fn follow_config(
     given: &Flags,
     client_tls: Option<&TlsSettings>,
-) -> Result<Option<FollowConfig>, ConfigError> {
+) -> Result<FollowConfig, ConfigError> {
     let conflict = |text: String| Err(ConfigError::Conflict(text));
     let value = |flag| Some(given.value(flag)).filter(|it| !["", "false"].contains(it));
-    let Some(list) = value("follow") else {
-        let unused = DEPENDENT.into_iter().find(|flag| value(flag).is_some());
-        return unused.map_or(Ok(None), |flag| conflict(format!("--{flag} needs --follow")));
-    };
     let pair = |one, other| match (value(one), value(other)) {
         (Some(_), None) | (None, Some(_)) => {
             Err(ConfigError::Conflict(format!("--{one} and --{other} need each other")))
@@ -66,8 +70,13 @@ pub fn follow_config(
     let tls = identity
         .map(|(cert, key)| tls.clone().unwrap_or_default().identity_files(cert, key))
         .or(tls);
+    let mut listened = urls(given, "listen-client-urls")?;
+    listened.extend(urls(given, "listen-client-http-urls")?);
+    let demands_certificates = client_tls.is_some_and(|tls| tls.requires_certificate)
+        && listened.iter().all(|url| url.is_tls());
+    let listed = value("follow").into_iter().flat_map(|list| list.split(','));
     let config = FollowConfig {
-        urls: list.split(',').map(|url| url.trim().to_owned()).collect(),
+        urls: listed.map(|url| url.trim().to_owned()).collect(),
         options: tls.into_iter().fold(Options::default(), Options::tls),
         certificate_files: ["follow-cert", "follow-cacert"]
             .into_iter()
@@ -75,33 +84,18 @@ pub fn follow_config(
             .collect(),
         login: login.map(|(user, file)| (user.to_owned(), file.into())),
         relays: given.is_on("follow-relay"),
+        can_relay: identity.is_none() || demands_certificates,
     };
-    if let Some(error) = config.urls.iter().find_map(|it| Endpoint::new(it, &config.options).err())
-    {
+    if let Some(error) = config.urls.iter().find_map(|url| config.endpoint(url).err()) {
         return conflict(format!("cannot use --follow: {error}"));
-    }
-    let has_tls = identity.is_some() || value("follow-cacert").is_some();
-    if let Some(url) = config.urls.iter().find(|url| has_tls && url.starts_with("http://")) {
-        return conflict(format!(
-            "--follow has {url}, which would not use its TLS flags; write https"
-        ));
     }
     if let Some(Err(error)) = config.login.as_ref().map(|(_, file)| read_password(file)) {
         return conflict(error);
     }
-    let mut listened = urls(given, "listen-client-urls")?;
-    listened.extend(urls(given, "listen-client-http-urls")?);
-    let demands_certificates = client_tls.is_some_and(|tls| tls.requires_certificate)
-        && listened.iter().all(|url| url.is_tls());
-    if config.relays && config.has_certificate() && !demands_certificates {
-        return conflict(
-            "--follow-relay would let clients without a certificate use --follow-cert; set \
-             --trusted-ca-file, and listen for clients with TLS only. Set --client-cert-auth only if the \
-             source has it"
-                .to_owned(),
-        );
+    if config.relays && !config.can_relay {
+        return conflict(format!("cannot use --follow-relay: {}", follow::CANNOT_RELAY));
     }
-    Ok(Some(config))
+    Ok(config)
 }
 
 /// Returns the first line of a file.

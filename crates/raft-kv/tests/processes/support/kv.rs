@@ -56,9 +56,9 @@ impl Decoder for Raw {
     }
 }
 
-/// A connection to one member, made when it is first used, and the token of its calls.
+/// A connection to one member, made when it is first used, and the metadata of its calls.
 #[derive(Clone)]
-pub struct Connection(Channel, Option<String>);
+pub struct Connection(Channel, Option<(&'static str, String)>);
 
 impl Connection {
     /// Connects to `host:port`. A request without an answer ends after `limit`.
@@ -74,7 +74,12 @@ impl Connection {
 
     /// Returns the same connection for calls with a token.
     pub fn with_token(&self, token: &str) -> Connection {
-        Connection(self.0.clone(), Some(token.to_owned()))
+        Connection(self.0.clone(), Some(("token", token.to_owned())))
+    }
+
+    /// Returns the same connection for calls that fail without a leader.
+    pub fn requiring_leader(&self) -> Connection {
+        Connection(self.0.clone(), Some(("hasleader", "true".to_owned())))
     }
 
     /// Logs in, and returns the token.
@@ -86,8 +91,8 @@ impl Connection {
 
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
-        if let Some(token) = &self.1 {
-            request.metadata_mut().insert("token", token.parse().unwrap());
+        if let Some((name, value)) = &self.1 {
+            request.metadata_mut().insert(*name, value.parse().unwrap());
         }
         request
     }

@@ -61,7 +61,7 @@ pub(in crate::api) fn authorize_at_source(
     match rights {
         Some(_) if *actor == Actor::Anonymous => Err(Status::unavailable(
             "raft-kv: the source has enabled authentication, which this cluster has not copied; retry, \
-             or restart this member without --follow-relay",
+             or run `raft-kv follow relay off`",
         )),
         Some(auth) => auth
             .authorize(actor, action, state.stored(), &mut LeaseChecks::default())

@@ -66,7 +66,7 @@ impl Client {
                 theirs.filter(|it| !it.is_empty()).and_then(|it| HeaderValue::from_bytes(it).ok());
             return as_token(Some(theirs.unwrap_or(INVALID_TOKEN)));
         }
-        let has_certificate = service.config.follow.as_ref().is_some_and(|it| it.has_certificate());
+        let has_certificate = service.config.follow.has_certificate();
         let name =
             self.connection.common_name.clone().filter(|_| service.config.auth.uses_certificates);
         if let Some(name) = name.filter(|name| !name.is_empty())

@@ -3,6 +3,7 @@
 mod authorization;
 mod credentials;
 mod streams;
+mod usage;
 mod watches;
 
 pub(super) use authorization::{authorize_at_source, guard};
@@ -63,10 +64,9 @@ impl Target {
     }
 }
 
-fn host(service: &Shared, lasts: bool) -> Result<FollowHost<'_>, Status> {
-    let config = service.config.follow.as_ref().ok_or_else(status::dropped)?;
+fn host(service: &Shared, lasts: bool) -> FollowHost<'_> {
     let window = if lasts { RELAY_LASTING_WINDOW_BYTES } else { RELAY_WINDOW_BYTES };
-    Ok(FollowHost { service, config, window })
+    FollowHost { window, ..service.follow_host() }
 }
 
 fn unary(service: &Arc<Shared>, caller: &Caller, message: Bytes, call: Call) {
@@ -85,7 +85,7 @@ fn unary(service: &Arc<Shared>, caller: &Caller, message: Bytes, call: Call) {
     let relayed = {
         let (service, message) = (Arc::clone(&service), message.clone());
         async move {
-            let relayed = relay_unary(host(&service, waits)?, target, &client, &message);
+            let relayed = relay_unary(host(&service, waits), target, &client, &message);
             if !waits {
                 let charge =
                     share.0.acquire(Resource::Results, unread_bytes(RELAY_WINDOW_BYTES)).await;
@@ -127,11 +127,13 @@ async fn relay_unary(
         let cluster = Arc::clone(&service.published.load().cluster);
         let credentials = client.credentials(service, name).await?;
         let sent = credentials.authorized(service, name, message.clone()).await?;
+        let sizes = usage::note_request(service, name, &sent);
         let source = service.link.for_relay(host).await?;
         let call = (&path[..], client.headers());
         let request = source.request(call, &credentials.sent, (&sent, false));
         let mut responses = request.await.map_err(|status| credentials.explained(status))?;
         let len = responses.begin().await?.ok_or_else(status::dropped)?;
+        usage::note_accepted(service, sizes).await;
         if len > responses.piece_bytes {
             return Ok(Response::Long(len, responses, source));
         }

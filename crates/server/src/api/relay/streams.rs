@@ -56,7 +56,7 @@ pub(super) fn relay(
             return Err(status::busy());
         }
         let (_charge, host) =
-            (Charge::new(&budget, Resource::Watchers, bytes), host(&service, true)?);
+            (Charge::new(&budget, Resource::Watchers, bytes), host(&service, true));
         let source = follow::relay(&host, false, || service.link.for_relay(&host)).await?;
         let source = source.ok_or_else(promoted)?;
         let (watches, creations) = (Mutex::default(), Semaphore::new(RELAYED_CREATIONS_MAX));
@@ -168,7 +168,7 @@ impl Stream<'_> {
         }
         while let Some(request) = requests.next().await? {
             // A member that is cut off would renew leases at the fenced source after a promotion.
-            follow::relay(&host(service, true)?, false, || async { Ok(()) })
+            follow::relay(&host(service, true), false, || async { Ok(()) })
                 .await?
                 .ok_or_else(promoted)?;
             // The same goes for a source that another cluster has fenced.
@@ -189,6 +189,7 @@ impl Stream<'_> {
                 self.creations.acquire().await.map_err(|_| status::dropped())?.forget();
                 self.watches().note_creation(&create);
             }
+            super::usage::note_request(service, name, &request);
             upstream.send(&request).await;
         }
         Ok(())

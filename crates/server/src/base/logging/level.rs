@@ -48,8 +48,33 @@ pub fn set_level(level: Level) {
     }
 }
 
+/// The crates of this workspace that log.
+const OWN_CRATES: [&str; 3] = ["archive", "follow", "server"];
+
 /// Libraries log only warnings and errors: below that, they describe each frame and each retry.
 pub(super) fn targets(level: Level) -> Targets {
-    let own = [("server", level), ("archive", level), (SECURITY, level.max(Level::INFO))];
-    Targets::new().with_default(level.min(Level::WARN)).with_targets(own)
+    let own = OWN_CRATES.map(|name| (name, level));
+    let targets = Targets::new().with_default(level.min(Level::WARN)).with_targets(own);
+    targets.with_target(SECURITY, level.max(Level::INFO))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::path::Path;
+
+    #[test]
+    fn every_crate_that_can_log_is_listed() {
+        let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").read_dir().unwrap();
+        let mut logging: Vec<_> = crates
+            .map(|entry| entry.unwrap().path())
+            .filter(|path| {
+                let manifest = std::fs::read_to_string(path.join("Cargo.toml")).unwrap_or_default();
+                manifest.lines().any(|line| line.starts_with("tracing."))
+            })
+            .map(|path| path.file_name().unwrap().to_str().unwrap().replace('-', "_"))
+            .collect();
+        logging.sort();
+        assert_eq!(logging, OWN_CRATES);
+    }
 }

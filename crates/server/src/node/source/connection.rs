@@ -12,7 +12,7 @@ use h2::client::{ResponseFuture, SendRequest};
 use http::{HeaderMap, HeaderValue, Request};
 use prost::Message as _;
 use proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
-use raft_kv_client::transport::Endpoint;
+use raft_kv_client::HandshakeFailure;
 use replica::AuthRefusal;
 use std::future::poll_fn;
 use std::path::PathBuf;
@@ -33,7 +33,7 @@ pub struct SourceConnection {
     pub(super) window: u32,
     /// The scheme and the authority.
     origin: String,
-    login: Option<(String, PathBuf)>,
+    pub(super) login: Option<(String, PathBuf)>,
     /// The token of that login, once the source has wanted one. Locked for a copy.
     token: Arc<Mutex<Option<HeaderValue>>>,
     task: AbortHandle,
@@ -61,9 +61,9 @@ impl SourceConnection {
     /// # Errors
     /// When the connection or its handshake fails.
     pub async fn connect(config: &FollowConfig, url: &str, window: u32) -> Result<Self, Status> {
-        let unreachable = |error: &dyn std::fmt::Display| Status::unavailable(error.to_string());
-        let endpoint = Endpoint::new(url, &config.options).map_err(|it| unreachable(&it))?;
-        let socket = endpoint.open_stream().await.map_err(|it| unreachable(&it))?;
+        // A URL that cannot be used says nothing about whether the source runs.
+        let endpoint = config.endpoint(url).map_err(follow::refusal)?;
+        let socket = endpoint.open_stream().await.map_err(unreachable)?;
         let mut builder = h2::client::Builder::new();
         builder.initial_window_size(window).initial_connection_window_size(CONNECTION_WINDOW);
         let (requests, connection) = builder.handshake(socket).await.map_err(lost)?;
@@ -83,6 +83,7 @@ impl SourceConnection {
     /// Opens another connection to the same member, which shares this one's login.
     pub(super) async fn another(&self, config: &FollowConfig, window: u32) -> Result<Self, Status> {
         let mut new = SourceConnection::connect(config, &self.url, window).await?;
+        new.login.clone_from(&self.login);
         (new.token, new.has_ordered_progress) =
             (Arc::clone(&self.token), self.has_ordered_progress);
         Ok(new)
@@ -185,6 +186,17 @@ impl SourceConnection {
             };
         *self.token.lock().unwrap_or_else(PoisonError::into_inner) = token;
         Ok(())
+    }
+}
+
+/// Converts the failure to open a connection. The kernel accepts those to a frozen process too.
+fn unreachable(error: std::io::Error) -> Status {
+    let is_refusal = error.kind() != std::io::ErrorKind::TimedOut
+        && error.get_ref().is_some_and(|it| it.is::<HandshakeFailure>());
+    if is_refusal {
+        follow::refusal(error.to_string())
+    } else {
+        Status::unavailable(error.to_string())
     }
 }
 

@@ -1,22 +1,23 @@
 //! A running member, as the crate `follow` sees it.
 
 use super::SourceConnection;
-use crate::base::limits::FOLLOW_FREE_BYTES_MIN;
+use crate::base::limits::{FOLLOW_FREE_BYTES_MIN, FOLLOW_WINDOW_BYTES};
 use crate::node::shared::Shared;
 use crate::node::threads::pending_requests::submit_and_wait;
 use crate::rpc::auth::simple_token::SimpleToken;
 use crate::rpc::call::status;
 use crate::settings::follow::FollowConfig;
 use bytes::Bytes;
-use follow::State;
+use follow::{Contact, Settings, State};
 use replica::{Actor, Input, Proposal, Reply, RequestKind};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 use tonic::Status;
+use wire::checkpoint::RequestSizes;
 
-/// A member with `--follow`. Its requests must run on a thread that takes requests.
+/// A running member. Its requests must run on a thread that takes requests.
 pub struct FollowHost<'a> {
     pub service: &'a Shared,
     pub config: &'a FollowConfig,
@@ -28,6 +29,27 @@ pub struct FollowHost<'a> {
 pub struct ScratchFile(File);
 
 impl Shared {
+    /// Returns this member for the copy, and for operators' requests.
+    pub fn follow_host(&self) -> FollowHost<'_> {
+        FollowHost { service: self, config: &self.config.follow, window: FOLLOW_WINDOW_BYTES }
+    }
+
+    /// Returns the settings that following depends on.
+    pub fn follow_settings(&self) -> Settings {
+        let (config, follow) = (&self.config, &self.config.follow);
+        let (bytes, txn_ops) = (config.request_bytes_max as u64, config.txn_ops_max as u64);
+        Settings {
+            relays: follow.relays,
+            can_relay: follow.can_relay,
+            // Without users, any client can name the URLs.
+            may_log_in_anywhere: follow.login.is_none()
+                || follow.verifies_source()
+                || self.published.load().cluster.auth.is_enabled(),
+            limits: RequestSizes { bytes, txn_ops },
+            compacts: config.sizes.space.retention.is_some(),
+        }
+    }
+
     /// Commits a request of this member about following. Returns false if it was void.
     ///
     /// # Errors
@@ -37,9 +59,9 @@ impl Shared {
         kind: RequestKind,
         request: &[u8],
     ) -> Result<bool, Status> {
-        if self.published.load().cluster.feature_level < RequestKind::Follow.level() {
+        if self.published.load().cluster.feature_level < kind.level() {
             return Err(Status::failed_precondition(
-                "raft-kv: not all members have started with a release that can follow or be fenced",
+                "raft-kv: not all members have started with a release that supports this step of following",
             ));
         }
         let proposal = Proposal::encoded_for(&Actor::Member, kind, request);
@@ -89,8 +111,39 @@ impl follow::Host for FollowHost<'_> {
         &self.config.urls
     }
 
+    fn settings(&self) -> Settings {
+        self.service.follow_settings()
+    }
+
+    fn contact(&self) -> Contact {
+        let (link, state) = (&self.service.link, self.service.published.load());
+        let (lag, own) = (link.lag(self.service), state.status.id);
+        let lacks_source = |id| state.health.following_of(own, id).lacks_source;
+        let peer = state.health.peers.keys().find(|id| !lacks_source(**id));
+        let name = |id| state.cluster.members.get(id).map(|it| it.name.clone());
+        Contact {
+            source_revision: lag.source_revision,
+            lag: lag.time,
+            failure: lag.failure,
+            is_source_fenced: lag.is_source_fenced,
+            source_kind: link.responding().map(|it| it.kind),
+            source_client_urls: Vec::new(),
+            has_quorum: state.has_quorum,
+            leader_lacks_source: state.status.leader.is_some_and(lacks_source),
+            peer_with_source: peer.and_then(|id| name(*id)),
+        }
+    }
+
+    fn has_relayed(&self, hash: u64) -> bool {
+        self.service.relayed.contains(hash)
+    }
+
     async fn connect(&self, url: &str) -> Result<SourceConnection, Status> {
-        SourceConnection::connect(self.config, url, self.window).await
+        let mut connection = SourceConnection::connect(self.config, url, self.window).await?;
+        if !self.settings().may_log_in_anywhere && !self.config.urls.iter().any(|it| it == url) {
+            connection.login = None;
+        }
+        Ok(connection)
     }
 
     fn scratch(&self, bytes: u64) -> io::Result<ScratchFile> {

@@ -38,7 +38,7 @@ struct Probes {
     /// The times and the source's revisions that the store has not reached, and the last one.
     pending: VecDeque<(Instant, i64)>,
     last: Option<(Instant, i64)>,
-    failure: Option<String>,
+    failure: Option<follow::Error>,
     failing_since: Option<Instant>,
     fences: Vec<u64>,
     /// The source's alarms that refuse the writes which this member relays.
@@ -52,7 +52,7 @@ pub struct Lag {
     /// The age of the oldest such revision that the store lacks, or of the last if the source is silent.
     pub time: Duration,
     /// The reason why the source does not respond.
-    pub failure: Option<String>,
+    pub failure: Option<follow::Error>,
     /// Whether the source has a fence that is not this cluster's.
     pub is_source_fenced: bool,
 }
@@ -69,12 +69,15 @@ impl Link {
         let host = FollowHost { service, config, window: RELAY_WINDOW_BYTES };
         // Members begin with different URLs.
         for attempt in service.setup.cluster.own.0 % 1024.. {
-            host.until(|_| service.needs_source(&service.published.load())).await;
+            if !service.probes_source(&service.published.load()) {
+                *self.lock() = Probes::default();
+            }
+            host.until(|_| service.probes_source(&service.published.load())).await;
             let Err(error) = self.probe(&host, attempt).await else { continue };
             self.source.send_replace(None).inspect(|it| it.connection.close());
             self.relayed.lock().await.drain(..).for_each(|it| it.close());
             self.lock().failing_since.get_or_insert_with(Instant::now);
-            let is_new = self.lock().failure.replace(error.to_string()).is_none();
+            let is_new = self.lock().failure.replace(error.clone()).is_none();
             // Each login costs the source a password check.
             let pause = SOURCE_PROBE_INTERVAL / 5 * if error.is_denial() { 10 } else { 1 };
             tokio::time::sleep(if is_new { Duration::ZERO } else { pause }).await;
@@ -86,15 +89,15 @@ impl Link {
         let (service, mut source) = (host.service, Source::any(host, attempt).await?);
         source.connection.has_ordered_progress = source.has_ordered_progress().await;
         let (source, mut fences_due) = (Arc::new(source), Instant::now());
-        while service.needs_source(&service.published.load()) {
-            source.require(service.published.load().cluster.following.source)?;
+        while service.probes_source(&service.published.load()) {
+            source.require(service.published.load().cluster.following.counterpart())?;
             if source.kind == Kind::RaftKv || fences_due <= Instant::now() {
                 let fences = source.followers_fences().await?;
                 if fences.is_empty() {
                     fences_due = Instant::now() + SOURCE_FENCE_INTERVAL;
                 }
-                let mut alarms =
-                    if host.config.relays { source.alarms().await? } else { Vec::new() };
+                let relays = service.relays(&service.published.load());
+                let mut alarms = if relays { source.alarms().await? } else { Vec::new() };
                 // A fence is no fault. Raft-KV's CORRUPT may concern only a member that repairs itself.
                 alarms.retain(|it| {
                     let following = &service.published.load().cluster.following;
@@ -115,7 +118,6 @@ impl Link {
         }
         self.source.send_replace(None);
         self.relayed.lock().await.clear();
-        *self.lock() = Probes::default();
         Ok(())
     }
 
@@ -159,7 +161,12 @@ impl Link {
 
     /// Returns whether all probes have failed for a while.
     pub fn is_lost(&self) -> bool {
-        self.lock().failing_since.is_some_and(|since| since.elapsed() >= SOURCE_LOST_TIME)
+        self.failing_for() >= SOURCE_LOST_TIME
+    }
+
+    /// Returns the time for which all probes have failed.
+    pub fn failing_for(&self) -> Duration {
+        self.lock().failing_since.map(|since| since.elapsed()).unwrap_or_default()
     }
 
     /// Returns the connection, if the source has responded to the last probe.
@@ -175,10 +182,8 @@ impl Link {
         let (mut source, limit) = (self.source.subscribe(), service.config.request_timeout());
         let is_open =
             |it: &Option<Connected>| it.as_ref().is_some_and(|it| !it.connection.is_closed());
-        let (mut continuity, relays) = (
-            service.continuity.subscribe(),
-            service.config.follow.as_ref().is_some_and(|it| it.relays),
-        );
+        let (mut continuity, relays) =
+            (service.continuity.subscribe(), service.would_relay(&service.published.load()));
         let found = tokio::select! {
             biased;
             found = tokio::time::timeout(limit, source.wait_for(is_open)) => {

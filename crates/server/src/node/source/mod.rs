@@ -3,11 +3,13 @@
 mod connection;
 mod host;
 mod link;
+mod relayed;
 mod responses;
 mod rights;
 
 pub use connection::{Credentials, SourceConnection, SourceRequests, unread_bytes};
 pub use host::FollowHost;
 pub use link::Link;
+pub use relayed::RelayedLately;
 pub use responses::SourceResponses;
 pub use rights::{INVALID_TOKEN, SourceRights, allow_lease_keys, lease_ids};

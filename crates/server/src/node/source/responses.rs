@@ -29,7 +29,7 @@ pub struct SourceResponses {
 pub(super) fn lost(error: h2::Error) -> Status {
     let is_end = error.get_io().is_some_and(|it| it.kind() == std::io::ErrorKind::UnexpectedEof);
     let cause = if is_end { "it was closed".to_owned() } else { root_cause(error).to_string() };
-    Status::unavailable(format!("raft-kv: lost the connection to the source: {cause}"))
+    follow::refusal(format!("raft-kv: lost the connection to the source: {cause}"))
 }
 
 fn malformed() -> Status {

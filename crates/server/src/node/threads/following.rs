@@ -1,12 +1,12 @@
-//! The thread that follows the source while this member leads, and runs operators' requests about it.
+//! The thread that follows the source while this member leads, watches an old source, and runs
+//! operators' requests about them.
 
-use crate::base::limits::{FOLLOW_PROGRESS_INTERVAL, FOLLOW_WINDOW_BYTES};
+use crate::base::limits::FOLLOW_PROGRESS_INTERVAL;
 use crate::node::shared::Shared;
 use crate::node::source::FollowHost;
 use crate::node::threads::pending_requests::{self, PendingHandle};
-use crate::settings::follow::FollowConfig;
-use follow::{Error, Member as _, Progress};
-use proto::follow::{Operation, RunRequest, RunResponse};
+use follow::{Error, Member as _};
+use proto::follow::{RunRequest, RunResponse};
 use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
@@ -22,12 +22,11 @@ pub struct Job {
     pub result: oneshot::Sender<Result<String, Error>>,
 }
 
-/// Starts the thread, if the member has a source. It ends when the member stops.
+/// Starts the thread. It ends when the member stops.
 ///
 /// # Errors
 /// When the system gives no thread.
 pub fn start(service: &Arc<Shared>, handle: PendingHandle) -> io::Result<()> {
-    let Some(config) = service.config.follow.clone() else { return Ok(()) };
     let (service, (jobs, queued)): (_, (Sender<Job>, _)) = (Arc::clone(service), channel(1));
     let _ = service.follow_jobs.set(jobs);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -35,7 +34,7 @@ pub fn start(service: &Arc<Shared>, handle: PendingHandle) -> io::Result<()> {
         runtime.block_on(async {
             pending_requests::install(handle);
             tokio::select! {
-                () = run(&service, &config, queued) => {}
+                () = run(&service, queued) => {}
                 // After the calls in flight, which may be relayed through this thread's connection.
                 _ = service.has_drained.wait() => {}
             }
@@ -45,14 +44,19 @@ pub fn start(service: &Arc<Shared>, handle: PendingHandle) -> io::Result<()> {
     Ok(())
 }
 
-async fn run(service: &Shared, config: &FollowConfig, mut queued: Receiver<Job>) {
-    let host = FollowHost { service, config, window: FOLLOW_WINDOW_BYTES };
+async fn run(service: &Shared, mut queued: Receiver<Job>) {
+    let host = service.follow_host();
     let jobs = async {
         while let Some(job) = queued.recv().await {
             run_job(&host, job).await;
         }
     };
-    tokio::join!(service.link.maintain(service, config), lead(&host), jobs);
+    let tasks = async {
+        // A replayed log shows states of the past.
+        service.ready.wait().await;
+        tokio::join!(lead(&host), follow::guard(&host))
+    };
+    tokio::join!(service.link.maintain(service, host.config), tasks, jobs);
 }
 
 async fn lead(host: &FollowHost<'_>) {
@@ -68,8 +72,6 @@ async fn lead(host: &FollowHost<'_>) {
             info!(step, done_bytes = done, total_bytes = total, "copying the source");
         }
     };
-    // A replayed log shows states of the past.
-    host.service.ready.wait().await;
     loop {
         host.until(|_| leads()).await;
         tokio::select! {
@@ -97,21 +99,7 @@ async fn run_job(host: &FollowHost<'_>, Job { request, progress, mut result }: J
     let outcome = tokio::select! {
         biased;
         () = abandoned => return,
-        outcome = operate(host, request, &note) => outcome,
+        outcome = follow::operate(host, &request, &note) => outcome,
     };
     let _ = result.send(outcome);
-}
-
-async fn operate(
-    host: &FollowHost<'_>,
-    request: RunRequest,
-    progress: Progress<'_>,
-) -> Result<String, Error> {
-    match request.operation() {
-        Operation::Verify => follow::verify(host, progress).await,
-        Operation::Promote => follow::promote(host, request.is_dry_run, progress).await,
-        Operation::PromoteWithoutSource => follow::take_over(host, request.is_dry_run).await,
-        Operation::Resume => follow::resume(host, progress).await,
-        _ => Err(Error::Obstacle("this release lacks that operation".to_owned())),
-    }
 }

@@ -33,6 +33,12 @@ impl Following {
         implied_generation(self.promoted_at, self.was_source_lost).max(self.0.generation)
     }
 
+    /// Returns the id of the cluster at the known URLs: the successor, or else the last source; 0 if
+    /// there is none.
+    pub fn counterpart(&self) -> u64 {
+        self.successor.map_or(self.source, |it| it.cluster)
+    }
+
     /// Returns whether the cluster should follow its successor without an operator: that has fenced
     /// it first, and has all of its revisions.
     pub fn should_follow_successor(&self, revision: i64) -> bool {

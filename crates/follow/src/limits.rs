@@ -1,0 +1,56 @@
+//! Finds the settings of the source that this cluster lacks, and that clients would miss after a
+//! promotion. While it relays, the source's limits apply.
+
+use crate::error::Error;
+use crate::host::{Host, State};
+use bytes::Bytes;
+use store::Range;
+
+/// The keys between two pauses for other tasks.
+const STEP_KEYS: usize = 1024;
+/// The bytes that a request needs beside its key and value, generously.
+const ENVELOPE_BYTES: u64 = 1024;
+
+/// Fails if a relayed request or a copied value exceeds this member's limits.
+pub(crate) async fn refuse_lower_limits(host: &impl Host) -> Result<(), Error> {
+    let (state, own) = (host.state(), host.settings().limits);
+    let (relayed, stored) =
+        (state.following().relayed.unwrap_or_default(), longest_put(state).await);
+    let (found, flag, needed) = if relayed.txn_ops > own.txn_ops {
+        ("a relayed transaction", "max-txn-ops", relayed.txn_ops)
+    } else if relayed.bytes > own.bytes {
+        ("a relayed request", "max-request-bytes", relayed.bytes.max(stored + ENVELOPE_BYTES))
+    } else if stored > own.bytes {
+        ("a copied value", "max-request-bytes", stored + ENVELOPE_BYTES)
+    } else {
+        return Ok(());
+    };
+    Err(Error::Obstacle(format!(
+        "{found} exceeds this cluster's --{flag}, so such a write would fail after the promotion. \
+         Restart all members with the source's value, at least --{flag}={needed}; --force promotes anyway"
+    )))
+}
+
+/// Returns the bytes of the longest key with its value. Reads no value.
+async fn longest_put(State { store, .. }: State) -> u64 {
+    let all = Bytes::from_static(b"\0");
+    let (mut rest, mut longest) =
+        (Range { key: all.clone(), range_end: all, ..Range::default() }, 0);
+    loop {
+        let page = store.first_keys(&rest, STEP_KEYS, usize::MAX);
+        let Some(last) = page.last() else { return longest as u64 };
+        rest.key = [&last.key[..], b"\0"].concat().into();
+        longest = page.iter().map(|kv| kv.key.len() + kv.value.len()).fold(longest, usize::max);
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Returns a sentence to append to a result if the source has been compacted, and this cluster would
+/// not compact by itself.
+pub(crate) fn compaction_warning(host: &impl Host) -> &'static str {
+    if host.settings().compacts || host.state().store.compacted() <= 0 {
+        return "";
+    }
+    "\nWarning: the source has been compacted, but this cluster has no --auto-compaction-retention. \
+     Set it, unless a client compacts, as Kubernetes does; otherwise the history fills the store."
+}

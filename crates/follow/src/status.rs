@@ -1,0 +1,215 @@
+//! The state of following as an operator sees it: obstacles, and the next step.
+
+use crate::error::{Cause, Error};
+use crate::host::{Contact, Host, State, urls};
+use crate::source::Kind;
+use proto::follow::{self as pb, StatusResponse};
+use std::time::Duration;
+use wire::checkpoint::Successor;
+use wire::checkpoint::following::Phase;
+
+/// The lag from which the copy is stale.
+pub const STALE_LAG: Duration = Duration::from_secs(30);
+
+pub(crate) const NO_URLS: &str =
+    "this member has no --follow; give all members the same, or run `raft-kv follow start URLS`";
+/// The reason why a member must not relay.
+pub const CANNOT_RELAY: &str = "relaying would let clients without a certificate use --follow-cert; set \
+    --trusted-ca-file, and listen for clients with TLS only. Set --client-cert-auth only if the source has it";
+const LEADER_LACKS_SOURCE: &str = "the leader does not reach the source, so nothing is copied; give all members the same --follow";
+const FENCED_SOURCE: &str = "the source is fenced, so it gets no writes";
+
+/// Returns whether the cluster follows another, or is about to because of this member's flags.
+pub(crate) fn needs_source(host: &impl Host, state: &State) -> bool {
+    let following = state.following();
+    following.follows()
+        || !host.urls().is_empty() && following.is_unused(&state.store, &state.cluster.auth)
+}
+
+/// Returns whether a command, or else this member's flag, has turned relaying on.
+pub(crate) fn wants_relay(host: &impl Host, state: &State) -> bool {
+    state.following().relays.unwrap_or(host.settings().relays)
+}
+
+/// Describes the state of following at this member.
+pub fn status(host: &impl Host) -> StatusResponse {
+    let (state, contact) = (host.state(), host.contact());
+    let (following, needs_source) = (state.following(), needs_source(host, &state));
+    let mut status = StatusResponse::default();
+    status.set_state(match following.phase() {
+        Phase::Primary if needs_source => pb::State::Copying,
+        Phase::Primary if following.source == 0 => pb::State::Primary,
+        Phase::Primary => pb::State::Promoted,
+        Phase::Following if !following.difference.is_empty() => pb::State::Broken,
+        Phase::Following if following.is_copying() => pb::State::Copying,
+        Phase::Following => pb::State::Following,
+        Phase::Promoting | Phase::TakingOver => pb::State::Promoting,
+        Phase::Fenced => pb::State::Fenced,
+    });
+    (status.cluster_id, status.source_cluster_id) = (host.cluster_id(), following.source);
+    status.source_urls = urls(host);
+    status.is_relaying = needs_source && wants_relay(host, &state) && host.settings().can_relay;
+    status.revision = match following.partial {
+        _ if needs_source && following.source == 0 => 0,
+        partial => partial.map_or(state.store.revision().0, |it| it.whole_revision),
+    };
+    (status.verified_revision, status.fences) = (following.verified, following.fences.clone());
+    (status.promoted_revision, status.was_source_lost) =
+        (following.promoted_at, following.was_source_lost);
+    let successor = following.successor.unwrap_or_default();
+    status.generation = following.generation().max(successor.generation);
+    status.successor_cluster_id = successor.cluster;
+    status.session = if state.can_switch_over() { following.session.wrapping_add(1) } else { 0 };
+    if needs_source {
+        (status.source_revision, status.lag_milliseconds) =
+            (contact.source_revision, contact.lag.as_millis() as u64);
+    }
+    status.obstacles = obstacles(host, &state, &contact, &status);
+    status.next_step = next_step(&state, &contact, &status);
+    status
+}
+
+fn obstacles(
+    host: &impl Host,
+    state: &State,
+    contact: &Contact,
+    status: &StatusResponse,
+) -> Vec<String> {
+    let (following, mut all) = (state.following(), Vec::new());
+    if !following.difference.is_empty() {
+        all.push(format!(
+            "this cluster differs from its source: {}. Check whether the source was restored or is corrupt",
+            following.difference
+        ));
+    }
+    all.extend(following.successor.map(|it| superseded(it, status.revision)));
+    // The removal of the flag ends the finding about an old source too.
+    let is_current =
+        following.difference.is_empty() && (following.follows() || !status.source_urls.is_empty());
+    all.extend(Some(following.obstacle.clone()).filter(|it| is_current && !it.is_empty()));
+    if !needs_source(host, state) {
+        return all;
+    }
+    if following.is_stopped {
+        all.push("an operator has stopped following, so the copy is stale".to_owned());
+        return all;
+    }
+    let failure = contact.failure.as_ref().map(Error::to_string);
+    all.extend(failure.filter(|it| *it != following.obstacle));
+    all.extend(contact.is_source_fenced.then(|| FENCED_SOURCE.to_owned()));
+    if wants_relay(host, state) && !status.is_relaying {
+        all.push(format!("this member does not relay: {CANNOT_RELAY}"));
+    }
+    if all.is_empty() && status.source_urls.is_empty() {
+        all.push(NO_URLS.to_owned());
+    } else if all.is_empty() && contact.leader_lacks_source {
+        all.push(LEADER_LACKS_SOURCE.to_owned());
+    } else if all.is_empty() && contact.lag >= STALE_LAG && status.state() == pb::State::Following {
+        all.push(format!(
+            "the copy is more than {} s behind; check the link to the source, and this cluster's disks",
+            STALE_LAG.as_secs()
+        ));
+    }
+    if !contact.has_quorum {
+        all.push("this member has no leader; start a majority".to_owned());
+    }
+    all
+}
+
+/// Describes what a fenced cluster at this revision has that its successor lacks.
+fn superseded(Successor { cluster, common_revision, .. }: Successor, revision: i64) -> String {
+    let own = match common_revision {
+        0 => ", and may lack any of this one's revisions".to_owned(),
+        _ if revision > common_revision => {
+            format!(". Revisions {} to {revision} exist only here", common_revision + 1)
+        }
+        _ => format!(" at revision {common_revision}"),
+    };
+    format!("cluster {cluster:x} has taken this one's place{own}")
+}
+
+fn next_step(state: &State, contact: &Contact, status: &StatusResponse) -> String {
+    let following = state.following();
+    let cause = contact.failure.as_ref().and_then(Error::cause);
+    let text = match status.state() {
+        pb::State::Promoted if !following.is_stopped && !status.source_urls.is_empty() => {
+            "send all clients here. If the old source will not be a standby, stop it, and then run \
+             `raft-kv follow stop`"
+        }
+        pb::State::Primary | pb::State::Promoted => "",
+        pb::State::Promoting => "wait for the promotion",
+        pb::State::Fenced => next_step_when_fenced(following.successor, status.revision, cause),
+        _ if following.is_stopped => "run `raft-kv follow start`",
+        _ if cause == Some(Cause::Standby) => {
+            "run `raft-kv follow start URLS` with the primary's URLs. If no cluster accepts writes, \
+             run `raft-kv follow promote --source-lost`"
+        }
+        _ if cause == Some(Cause::Replaced) => {
+            "if that cluster has taken the source's place, run `raft-kv follow restart`, which \
+             discards this copy. Otherwise name the source with `raft-kv follow start URLS`"
+        }
+        _ if cause == Some(Cause::NoResponse) && status.revision > 0 => {
+            "restore the link to the source. If the source is lost, run `raft-kv follow promote \
+             --source-lost`"
+        }
+        pb::State::Broken => {
+            "run `raft-kv follow restart`, which discards this copy. If the copy is the better one, \
+             run `raft-kv follow promote --source-lost --force`"
+        }
+        _ if contact.is_source_fenced => {
+            "if an operator has fenced the source, run `raft-kv follow promote`. Otherwise run \
+             `raft-kv follow start URLS` with its successor's URLs"
+        }
+        _ if !status.obstacles.is_empty() => "remove the obstacle",
+        pb::State::Copying => "wait for the copy",
+        _ if contact.source_kind == Some(Kind::Etcd) => {
+            return next_step_of_move(state, contact, status);
+        }
+        _ if contact.source_kind.is_none() => "wait for the source's response",
+        _ => "none; `raft-kv follow promote` switches over to this cluster",
+    };
+    text.to_owned()
+}
+
+fn next_step_when_fenced(
+    successor: Option<Successor>,
+    revision: i64,
+    cause: Option<Cause>,
+) -> &'static str {
+    match successor {
+        None => {
+            "run `raft-kv follow unfence` to accept writes again, or `raft-kv follow start URLS` to \
+             follow the cluster that has taken this one's place"
+        }
+        Some(_) if cause == Some(Cause::Standby) => {
+            "run `raft-kv follow start URLS` with the primary's URLs. If no cluster accepts writes, \
+             run `raft-kv follow promote --source-lost`"
+        }
+        Some(_) if matches!(cause, Some(Cause::NoResponse | Cause::Refused | Cause::Denied)) => {
+            "give the members a link to the successor, and the --follow-* flags for its login; \
+             `raft-kv follow start URLS` names other URLs. If the successor is lost, run `raft-kv \
+             follow promote --source-lost`"
+        }
+        Some(it) if it.common_revision >= revision => {
+            "run `raft-kv follow start`, which checks that the successor has all data"
+        }
+        Some(_) => {
+            "keep this cluster's own writes with `raft-kv snapshot save`, and then run `raft-kv \
+             follow restart`, which discards them"
+        }
+    }
+}
+
+fn next_step_of_move(state: &State, contact: &Contact, status: &StatusResponse) -> String {
+    if !status.is_relaying {
+        return "to move from etcd, run `raft-kv follow relay on`".to_owned();
+    }
+    let own = state.client_urls();
+    match contact.source_client_urls.iter().find(|url| !own.contains(url)) {
+        Some(url) => format!(
+            "move etcd's client port {url} to Raft-KV. If the clients have new endpoints instead, run \
+             `raft-kv follow promote`"
+        ),
+        None => "run `raft-kv follow promote`".to_owned(),
+    }
+}

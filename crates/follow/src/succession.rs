@@ -1,0 +1,293 @@
+//! Keeps one primary among two clusters that reach each other.
+//!
+//! A promoted cluster watches its old source. The one with the lower generation is fenced, and records
+//! the other as its successor. After a planned promotion it then follows that successor. Every member
+//! does this work, because the leader may be the one that lacks the link.
+
+use crate::error::Error;
+use crate::fences::FENCE_PAUSE;
+use crate::host::{Connection, Host, Member, State, commit, current, report, urls};
+use crate::promotion::first_attempt;
+use crate::source::{Kind, Source};
+use crate::status::needs_source;
+use proto::follow::{self as pb, FenceRequest, StatusResponse};
+use replica::{Following, implied_generation};
+use std::convert::Infallible;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+use tonic::Status;
+use tracing::{info, warn};
+use wire::checkpoint::Successor;
+use wire::log::follow_change::Step;
+use wire::log::follow_report::Finding;
+use wire::log::{Attach, Start, StepDown};
+
+/// The pause after a denied login, each of which costs the other cluster a password check.
+const DENIED_PAUSE: Duration = Duration::from_secs(5);
+
+/// Returns the generation in a status. Release 0.2.0 reports only its last promotion.
+pub(crate) fn generation_of(status: &StatusResponse) -> i64 {
+    implied_generation(status.promoted_revision, status.was_source_lost).max(status.generation)
+}
+
+/// Returns whether a status is that of a cluster which accepts writes.
+pub(crate) fn is_open(status: &StatusResponse) -> bool {
+    [pb::State::Primary, pb::State::Promoted].map(i32::from).contains(&status.state)
+}
+
+/// Returns whether the cluster with this status is newer than this one. Both come to the same result.
+fn is_newer(status: &StatusResponse, host: &impl Host, own: &Following) -> bool {
+    // Of equal generations, a restored cluster is a copy of the promoted one's past.
+    (generation_of(status), status.promoted_revision > 0, status.cluster_id)
+        > (own.generation(), own.promoted_at > 0, host.cluster_id())
+}
+
+/// Returns the id with which a promoted cluster fences its old source.
+fn fence_id(following: &Following) -> u64 {
+    following.standing_attempt().unwrap_or(following.next_attempt()).max(1)
+}
+
+fn is_watching(host: &impl Host, state: &State) -> bool {
+    let following = state.following();
+    following.is_primary()
+        && following.source != 0
+        && !following.is_stopped
+        && !(following.urls.is_empty() && host.urls().is_empty())
+}
+
+/// Watches the old source while this cluster is primary.
+pub(crate) async fn watch_old_source(host: &impl Host) -> Infallible {
+    let mut connections = 0;
+    loop {
+        let cluster = host.until(|state| is_watching(host, state)).await.cluster;
+        let following = &cluster.following;
+        connections += 1;
+        let watched = async {
+            let is_old_source = |source: &Source<_>| source.require_id(following.source);
+            let looked: Result<Infallible, Error> = async {
+                let source =
+                    Source::first_of(host, &urls(host), connections, is_old_source).await?;
+                loop {
+                    look_at(host, &source, following.session).await?;
+                    sleep(FENCE_PAUSE).await;
+                }
+            }
+            .await;
+            // A failure is usual, because the old source may be gone for ever.
+            let Err(error) = looked;
+            sleep(if error.is_denial() { DENIED_PAUSE } else { FENCE_PAUSE }).await;
+        };
+        let has_changed = |state: &State| {
+            let now = state.following();
+            !is_watching(host, state)
+                || (now.session, &now.urls) != (following.session, &following.urls)
+        };
+        tokio::select! {
+            biased;
+            _ = host.until(has_changed) => {}
+            () = watched => {}
+        }
+    }
+}
+
+/// Fences the older of the two clusters, and reports writes that only the old source has.
+async fn look_at(
+    host: &impl Host,
+    source: &Source<impl Connection>,
+    session: u64,
+) -> Result<(), Error> {
+    let before = host.state().cluster;
+    let revision = if source.kind == Kind::RaftKv {
+        let status = source.follow_status().await?;
+        if !is_open(&status) && status.state() != pb::State::Fenced {
+            // It is a standby now, so its own writes are gone.
+            if !before.following.obstacle.is_empty() {
+                report(host, session, Finding::Obstacle(String::new())).await?;
+            }
+            return Ok(());
+        }
+        if !settle(host, source, &status, session).await? {
+            return Ok(());
+        }
+        status.revision
+    } else {
+        if source.fences().await?.is_empty() {
+            let id = fence_id(&still_primary(host, session).await?);
+            warn!("the old source accepts writes; fencing it");
+            source.fence(id, false).await?;
+        }
+        source.revision().await?
+    };
+    let promoted_at = before.following.promoted_at;
+    if revision > promoted_at && before.following.obstacle.is_empty() {
+        let text = format!(
+            "the old source has writes that this cluster lacks, after revision {promoted_at}, and is \
+             fenced. Move its clients here. Then run `raft-kv follow restart` there, or stop it and \
+             run `raft-kv follow stop` here"
+        );
+        warn!("{text}");
+        report(host, session, Finding::Obstacle(text)).await?;
+    }
+    Ok(())
+}
+
+/// Returns the current state, unless this cluster has been fenced so that the other can take over.
+async fn still_primary(member: &impl Member, session: u64) -> Result<Following, Error> {
+    let following = current(member).await?.following().clone();
+    let is_same = following.is_primary() && following.session == session;
+    is_same.then_some(following).ok_or(Error::Superseded)
+}
+
+/// Makes the older of two Raft-KV clusters record the newer. Returns whether this is the newer one.
+async fn settle(
+    host: &impl Host,
+    source: &Source<impl Connection>,
+    status: &StatusResponse,
+    session: u64,
+) -> Result<bool, Error> {
+    let own = host.state().following().clone();
+    let has_own_fence = status.fences.contains(&fence_id(&own));
+    let is_settled = match status.successor_cluster_id {
+        0 => has_own_fence && status.session == 0,
+        id => id == host.cluster_id() && status.generation >= own.generation(),
+    };
+    if is_settled {
+        return Ok(true);
+    }
+    // The status of a member without a quorum may be outdated.
+    source.revision().await?;
+    let own = still_primary(host, session).await?;
+    let is_superseded_by_other =
+        status.successor_cluster_id != 0 && status.generation >= own.generation();
+    if is_superseded_by_other {
+        return Ok(true);
+    }
+    if !has_own_fence && is_newer(status, host, &own) {
+        let is_from_here = status.source_cluster_id == host.cluster_id();
+        let successor = Successor {
+            cluster: status.cluster_id,
+            generation: generation_of(status),
+            common_revision: if is_from_here { status.promoted_revision } else { 0 },
+            is_planned: false,
+        };
+        let step = StepDown {
+            session,
+            fence: status.cluster_id,
+            successor: Some(successor),
+            urls: Vec::new(),
+        };
+        return step_down(host, step).await.map(|()| false);
+    }
+    if is_open(status) {
+        warn!("the old source accepts writes; fencing it");
+    }
+    let mut successor = pb::Successor::default();
+    (successor.cluster_id, successor.generation) = (host.cluster_id(), own.generation());
+    (successor.promoted_revision, successor.was_source_lost) =
+        (own.promoted_at, own.was_source_lost);
+    (successor.client_urls, successor.session) = (host.state().client_urls(), status.session);
+    let mut request = FenceRequest::default();
+    (request.id, request.successor) = (fence_id(&own), Some(successor));
+    source.request_fence(request).await.map(|()| true)
+}
+
+async fn step_down(member: &impl Member, step: StepDown) -> Result<(), Error> {
+    let successor = step.successor.unwrap_or_default().cluster;
+    let can_record = member.state().can_switch_over();
+    commit(member, if can_record { Step::StepDown(step) } else { Step::Fence(step.fence) }).await?;
+    warn!(
+        successor = format_args!("{successor:x}"),
+        "a newer cluster accepts writes, so this one is fenced; see `raft-kv follow status`"
+    );
+    Ok(())
+}
+
+/// Follows the successor of a planned promotion, and relays this cluster's clients to it.
+pub(crate) async fn follow_successor(host: &impl Host) -> Infallible {
+    let is_due =
+        |state: &State| state.following().should_follow_successor(state.store.revision().0);
+    let mut connections = 0;
+    loop {
+        let state = host.until(is_due).await;
+        let (following, revision) = (state.following().clone(), state.store.revision().0);
+        drop(state);
+        connections += 1;
+        let error = match attach(host, &following, revision, connections).await {
+            Ok(()) => continue,
+            Err(error) => error,
+        };
+        // The members' failures may differ, so the first one stays.
+        if error != Error::Superseded && host.state().following().obstacle.is_empty() {
+            let text = format!("this cluster cannot follow its successor: {error}");
+            let _ = report(host, following.session, Finding::Obstacle(text)).await;
+        }
+        let pause = if error.is_denial() { DENIED_PAUSE } else { FENCE_PAUSE };
+        let _ = timeout(pause, host.until(|state| !is_due(state))).await;
+    }
+}
+
+async fn attach(host: &impl Host, own: &Following, revision: i64, first: u64) -> Result<(), Error> {
+    let source = Source::any(host, first).await?;
+    let (status, successor) = (source.follow_status().await?, own.successor.unwrap_or_default());
+    // The promotion has compared the data, which holds only for the cluster that it has made primary.
+    if (status.generation, status.promoted_revision) != (successor.generation, revision) {
+        return Err(Error::obstacle("it was restored or promoted again"));
+    }
+    let attach = Attach { source: source.cluster, revision, first_attempt: first_attempt(host)? };
+    let start = Start {
+        session: own.session,
+        attach: Some(attach),
+        relays: host.settings().can_relay,
+        generation: status.generation,
+        ..Start::default()
+    };
+    commit(host, Step::Start(start)).await?;
+    info!(source = format_args!("{:x}", source.cluster), "following this cluster's successor");
+    Ok(())
+}
+
+/// Serves the RPC `Fence`. `is_follower` is false for an operator's call.
+///
+/// # Errors
+/// When the cluster has no quorum, or its state forbids the change.
+pub async fn serve_fence(
+    host: &impl Host,
+    request: FenceRequest,
+    is_follower: bool,
+) -> Result<(), Status> {
+    let refused = |text: &str| Err(Status::failed_precondition(format!("raft-kv: {text}")));
+    const FOLLOWS: &str = "this cluster follows another, so it cannot be fenced";
+    host.catch_up().await?;
+    let (state, FenceRequest { id, lifts, successor, .. }) = (host.state(), request);
+    let step = match successor.filter(|it| it.session != 0 && state.can_switch_over()) {
+        _ if lifts && !is_follower && state.following().successor.is_some() => {
+            return refused(
+                "another cluster has taken this one's place; if it is lost, run `raft-kv follow \
+                 promote --source-lost`",
+            );
+        }
+        _ if lifts => Step::Unfence(id),
+        _ if needs_source(host, &state) => return refused(FOLLOWS),
+        None => Step::Fence(id),
+        Some(it) => Step::StepDown(StepDown {
+            session: it.session - 1,
+            fence: id,
+            successor: Some(Successor {
+                cluster: it.cluster_id,
+                generation: it.generation,
+                common_revision: it.promoted_revision,
+                is_planned: !it.was_source_lost,
+            }),
+            urls: it.client_urls,
+        }),
+    };
+    drop(state);
+    let is_plain_fence = matches!(step, Step::Fence(_));
+    match crate::host::propose(host, step).await? {
+        true => info!(id, lifted = lifts, "a fence of this cluster has changed"),
+        false if !is_plain_fence => {}
+        false if needs_source(host, &host.state()) => return refused(FOLLOWS),
+        false => return refused("this cluster is being promoted, or has too many fences"),
+    }
+    Ok(())
+}

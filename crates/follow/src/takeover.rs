@@ -1,0 +1,161 @@
+//! A promotion without the source.
+
+use crate::error::{Cause, Error};
+use crate::host::{Host, Progress, State, commit, current, urls};
+use crate::source::{Kind, Source};
+use crate::succession::is_open;
+use proto::follow::RunRequest;
+use replica::{Following, SKIPPED_REVISIONS};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use wire::checkpoint::following::Phase;
+use wire::log::follow_change::Step;
+
+/// The time in which a member notices that its source is gone, and reports that to the others.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+const REPORT_POLL: Duration = Duration::from_millis(100);
+
+/// The finding at one URL. Of several, the last in this order counts.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Presence {
+    Silent,
+    Refuses(String),
+    /// The source follows another cluster, or has stepped down for this one.
+    Yields,
+    Fenced,
+    Serves,
+}
+
+/// Makes this cluster accept writes although its source does not respond, and describes the result.
+/// The source of a fenced cluster is its successor.
+pub(crate) async fn take_over(
+    host: &impl Host,
+    request: &RunRequest,
+    progress: Progress<'_>,
+) -> Result<String, Error> {
+    let State { cluster, store } = current(host).await?;
+    let following = &cluster.following;
+    let kept = following.partial.map_or(store.revision().0, |partial| partial.whole_revision);
+    drop(store);
+    let refused = |why: &str| Err(Error::obstacle(why));
+    match following.phase() {
+        Phase::Primary => return refused("this cluster does not follow another"),
+        Phase::Fenced if following.fences == [0] && following.successor.is_none() => {
+            return refused("an operator has fenced this cluster; run `raft-kv follow unfence`");
+        }
+        Phase::Promoting => return refused("a promotion is in progress; retry in a few seconds"),
+        _ if kept == 0 => {
+            return refused("the first copy is incomplete, so there is no state to promote");
+        }
+        Phase::Following | Phase::Fenced => {
+            require_silence(host, following, request.is_forced, progress).await?;
+        }
+        Phase::TakingOver => {}
+    }
+    if request.is_dry_run {
+        let contact = host.contact();
+        let age = format!(", which was current {} s ago", contact.lag.as_secs());
+        let age = if contact.source_revision > 0 && following.follows() { &age } else { "" };
+        return Ok(format!("Promotion would keep revision {kept}{age}. {}", loss(kept)));
+    }
+    if following.phase() == Phase::Fenced {
+        commit(host, Step::TakeBack(following.session)).await?;
+        let common = host.state().following().promoted_at;
+        return Ok(format!("Promoted with the data of revision {kept}. {}", loss(common)));
+    }
+    commit(host, Step::TakeOver(true)).await?;
+    // The leader does the rest.
+    let state = host.until(|state| state.following().phase() != Phase::TakingOver).await;
+    let kept = state.following().promoted_at;
+    Ok(format!("Promoted with the data of revision {kept}. {}", loss(kept)))
+}
+
+async fn require_silence(
+    host: &impl Host,
+    following: &Following,
+    is_forced: bool,
+    progress: Progress<'_>,
+) -> Result<(), Error> {
+    let cluster = following.counterpart();
+    if cluster == 0 {
+        return Ok(());
+    }
+    let urls = urls(host);
+    let found = futures_util::future::join_all(urls.iter().map(|url| presence(host, url, cluster)));
+    // Only then can a planned promotion take this one's place.
+    let is_current = following.follows() && following.difference.is_empty();
+    let why = match found.await.into_iter().max().unwrap_or(Presence::Silent) {
+        Presence::Serves if is_current => {
+            "the source responds; promote without --source-lost, which loses nothing".to_owned()
+        }
+        Presence::Yields => return Ok(()),
+        Presence::Fenced if is_forced => return Ok(()),
+        _ if is_forced && !is_current => return Ok(()),
+        Presence::Serves => "the source responds, and accepts writes; stop it, or add --force to \
+                             fence it and continue with this cluster's data"
+            .to_owned(),
+        Presence::Fenced => "the source responds, but is fenced; see `raft-kv follow status`. Add \
+                             --force if no other cluster accepts writes"
+            .to_owned(),
+        Presence::Refuses(error) if !is_forced => format!(
+            "the source responds, but {error}. Correct that, and promote without --source-lost. If \
+             another server or a proxy has its address, add --force"
+        ),
+        Presence::Refuses(_) | Presence::Silent => {
+            let has_probes = following.follows() || following.successor.is_some();
+            return if has_probes {
+                require_silence_at_peers(host, progress).await
+            } else {
+                Ok(())
+            };
+        }
+    };
+    Err(Error::Obstacle(why))
+}
+
+async fn presence(host: &impl Host, url: &str, cluster: u64) -> Presence {
+    let found = async {
+        let source = Source::at(host, url).await?;
+        source.require_id(cluster)?;
+        if source.is_standby {
+            return Ok(Presence::Yields);
+        }
+        source.revision().await?;
+        if source.kind != Kind::RaftKv {
+            let is_fenced = !source.followers_fences().await?.is_empty();
+            return Ok(if is_fenced { Presence::Fenced } else { Presence::Serves });
+        }
+        Ok(match source.follow_status().await? {
+            status if is_open(&status) => Presence::Serves,
+            status if status.successor_cluster_id == host.cluster_id() => Presence::Yields,
+            _ => Presence::Fenced,
+        })
+    };
+    found.await.unwrap_or_else(|error: Error| match error.cause() {
+        Some(Cause::Refused | Cause::Denied) => Presence::Refuses(error.to_string()),
+        _ => Presence::Silent,
+    })
+}
+
+async fn require_silence_at_peers(host: &impl Host, progress: Progress<'_>) -> Result<(), Error> {
+    let deadline = Instant::now() + REPORT_TIMEOUT;
+    while let Some(member) = host.contact().peer_with_source {
+        if Instant::now() >= deadline {
+            return Err(Error::Obstacle(format!(
+                "the source responds to member {member}; promote there without --source-lost, which \
+                 loses nothing"
+            )));
+        }
+        progress("waiting until no member reaches the source", 0, 0);
+        sleep(REPORT_POLL).await;
+    }
+    Ok(())
+}
+
+fn loss(kept: i64) -> String {
+    format!(
+        "All writes that the source accepted after revision {kept} are lost, and so are its last changes \
+         of leases and users. The revision rises by {SKIPPED_REVISIONS} and the history is compacted, so \
+         watchers list again. The source is not fenced until this cluster reaches it: keep it stopped."
+    )
+}

@@ -1,0 +1,167 @@
+//! Two Raft-KV clusters exchange their roles, and agree on one primary after a failover.
+
+use raft_kv_client::Put;
+use std::process::Command;
+
+use super::site::{Site, put};
+use crate::support::archive::{assert_prints, stdout};
+use crate::support::block_on;
+use crate::support::cluster::Kind;
+use crate::support::store::until;
+
+const FAIL_OVER: &str = "follow promote --source-lost --yes";
+
+/// Starts a primary with the key `key-a` and the credentials for a switchover, and its standby.
+async fn pair(primary_size: usize, standby_size: usize) -> (Site, Site) {
+    let mut primary = Site::source(Kind::RaftKv, primary_size, None).await;
+    primary.kill();
+    give_credentials(&mut primary);
+    primary.start();
+    primary.succeeds("put key-a first").await;
+    let standby = primary.start_follower(standby_size, &[]).await;
+    (primary, standby)
+}
+
+/// Sets the flags with which a cluster logs in at another, without `--follow`.
+pub fn give_credentials(site: &mut Site) {
+    let files = [("cacert", "ca.crt"), ("cert", "client-root.crt"), ("key", "client-root.key")];
+    let files = files.map(|(flag, name)| (format!("follow-{flag}"), site.path(name)));
+    for member in &mut site.cluster.members {
+        files.iter().for_each(|(flag, path)| member.set_flag(flag, path));
+    }
+}
+
+/// Replaces the data of a cluster's only member with a snapshot, and leaves it stopped.
+pub fn restore(site: &mut Site, file: &str) {
+    site.kill();
+    let member = &mut site.cluster.members[0];
+    member.flags.retain(|flag| !flag.starts_with("--follow="));
+    std::fs::remove_dir_all(member.data_dir()).unwrap();
+    let mut restore = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
+    stdout(
+        restore.args(["snapshot", "restore", file]).args(member.restore_flags()).output().unwrap(),
+    );
+}
+
+#[test]
+fn switchover_is_one_command_in_both_directions_with_a_minority_down() {
+    block_on(async {
+        let (mut first, second) = pair(3, 1).await;
+        let lease = first.bob().grant_lease(3600).await.unwrap().id;
+        first.bob().put_with(Put::new("key-leased", "1").lease(lease)).await.unwrap();
+        first.cluster.members[0].kill();
+        let result = second.succeeds("follow promote --yes").await;
+        assert!(result.contains("now follows this cluster, and relays its clients"), "{result}");
+
+        first.bob().renew_lease(lease).await.unwrap();
+        let revision = put(&first.client("alice"), "key-a", "relayed").await;
+        assert_eq!(second.bob().get_text("key-a").await.unwrap().unwrap(), "relayed");
+        assert_eq!(second.status().await["state"], "promoted");
+
+        first.succeeds("follow promote --yes").await;
+        assert_eq!(put(&second.client("alice"), "key-a", "back").await, revision + 1);
+        assert_eq!(first.status().await["revision"], revision + 1);
+        second.succeeds("follow verify").await;
+    });
+}
+
+#[test]
+fn primary_that_returns_after_a_switchover_and_a_failover_steps_down() {
+    block_on(async {
+        let (first, mut second) = pair(1, 1).await;
+        second.succeeds("follow promote --yes").await;
+        first.until_state("following").await;
+        second.kill();
+        first.succeeds(FAIL_OVER).await;
+        put(&first.bob(), "key-a", "newer").await;
+        second.start();
+        second.until_obstacle("has taken this one's place at revision 2").await;
+        assert_prints(&second.run("get key-a").await, false, &["fenced"]);
+        assert_prints(&second.run("follow unfence --yes").await, false, &["the source responds"]);
+        put(&first.bob(), "key-a", "newest").await;
+
+        assert_prints(&second.run("follow status").await, false, &["`raft-kv follow start`"]);
+        stdout(second.run("follow start").await);
+        second.succeeds("follow verify").await;
+        second.assert_same(&first, 0).await;
+    });
+}
+
+#[test]
+fn primary_that_returns_with_writes_of_its_own_keeps_and_names_them() {
+    block_on(async {
+        let (mut first, mut second) = pair(1, 1).await;
+        second.kill();
+        put(&first.bob(), "key-b", "only-here").await;
+        put(&first.bob(), "key-c", "only-here").await;
+        first.kill();
+        second.start();
+        second.succeeds(FAIL_OVER).await;
+        first.start();
+        first.until_obstacle("Revisions 3 to 4 exist only here").await;
+        second.until_obstacle("the old source has writes that this cluster lacks").await;
+        assert_prints(&first.run("put key-b 2").await, false, &["fenced"]);
+        assert_prints(&first.run("follow start").await, false, &["follow restart"]);
+        stdout(first.run(&format!("snapshot save {}", first.path("own.db"))).await);
+
+        assert_prints(&first.run("follow restart").await, false, &["--yes"]);
+        assert_prints(&first.run("follow restart --yes").await, true, &["3 keys of revision 4"]);
+        first.succeeds("follow verify").await;
+        first.assert_same(&second, 0).await;
+        second.succeeds("follow status").await;
+    });
+}
+
+#[test]
+fn fenced_primary_that_takes_over_from_its_lost_successor_is_the_newer_one() {
+    block_on(async {
+        let mut first = Site::source(Kind::RaftKv, 1, None).await;
+        let mut second = first.start_follower(1, &[]).await;
+        assert!(second.succeeds("follow promote --yes").await.contains("cannot follow this"));
+        let revision = put(&second.bob(), "key-a", "lost").await;
+        second.kill();
+        first.kill();
+        give_credentials(&mut first);
+        first.start();
+        first.succeeds("follow unfence --yes").await;
+        assert!(put(&first.bob(), "key-a", "newer").await > revision + 1_000_000);
+        second.start();
+        second.until_obstacle("Revisions 2 to 2 exist only here").await;
+        put(&first.bob(), "key-a", "newest").await;
+    });
+}
+
+#[test]
+fn restored_successor_keeps_its_generation() {
+    block_on(async {
+        let (mut first, mut second) = pair(1, 1).await;
+        second.succeeds("follow promote --yes").await;
+        first.until_state("following").await;
+        second.kill();
+        first.succeeds(FAIL_OVER).await;
+        let file = first.path("later.db");
+        stdout(first.run(&format!("snapshot save {file}")).await);
+        restore(&mut first, &file);
+        first.start();
+        second.start();
+        second.until_state("fenced").await;
+        put(&first.bob(), "key-a", "restored").await;
+    });
+}
+
+#[test]
+fn source_is_not_lost_while_another_member_reaches_it() {
+    block_on(async {
+        let source = Site::source(Kind::RaftKv, 1, None).await;
+        let mut standby = source.follower(2, &[]);
+        standby.cluster.members[0].flags.retain(|flag| !flag.starts_with("--follow"));
+        standby.start();
+        standby.until_state("following").await;
+        let at_first = format!("--endpoints={} {FAIL_OVER}", standby.cluster.endpoints()[0]);
+        until("the first member has a copy", async || standby.status().await["revision"] == 1)
+            .await;
+        let words = format!("{} {at_first} --force", standby.root_flags());
+        let output = crate::support::archive::run(&[], &words).await;
+        assert_prints(&output, false, &["the source responds to member m2"]);
+    });
+}
