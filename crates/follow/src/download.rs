@@ -4,18 +4,28 @@ use crate::error::Error;
 use crate::host::{Connection, Host, Progress, Scratch as _, Stream};
 use crate::source::{Source, decode, timed_out};
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use proto::etcdserverpb::SnapshotResponse;
 use snapshot::Reader;
 use std::time::Duration;
 use tokio::time::timeout;
 
+/// The action against responses from members that lag.
+pub(crate) const AVOID_BALANCER: &str =
+    "follow the URLs of the source's members instead of a balancer of single calls";
 /// The time in which each part must arrive. A Raft-KV measures its whole store before the first.
 const PART_TIMEOUT: Duration = Duration::from_secs(300);
+/// The reads before a snapshot of etcd 3.4. Nothing shows whether its users are current, so each
+/// member behind a balancer must have served one.
+const BLIND_READS: usize = 32;
 
 /// A snapshot whose state is decided, and whose first part has arrived.
 pub(crate) struct Download<S> {
     stream: S,
     first: SnapshotResponse,
+    /// The source's revision and auth revision before the snapshot began.
+    revision_min: i64,
+    auth_revision_min: u64,
 }
 
 impl<S: Stream> Download<S> {
@@ -23,13 +33,16 @@ impl<S: Stream> Download<S> {
     pub(crate) async fn begin<C: Connection<Stream = S>>(
         source: &Source<C>,
     ) -> Result<Self, Error> {
-        source.revision().await?;
+        let version = source.auth_version().await?;
+        let reads = (0..if version.is_some() { 1 } else { BLIND_READS }).map(|_| source.revision());
+        let revision_min = try_join_all(reads).await?.into_iter().max().unwrap_or_default();
         let opened =
             source.connection.open("/etcdserverpb.Maintenance/Snapshot", Bytes::new(), false);
         let opened = timeout(PART_TIMEOUT, opened).await.map_err(timed_out).flatten();
         let mut stream = opened.map_err(Error::of_source)?;
         let first = next_part(&mut stream).await?.unwrap_or_default();
-        Ok(Download { stream, first })
+        let auth_revision_min = version.map_or(0, |(revision, _)| revision);
+        Ok(Download { stream, first, revision_min, auth_revision_min })
     }
 
     /// Receives the rest, verifies it, and opens it.
@@ -50,7 +63,16 @@ impl<S: Stream> Download<S> {
             part = next_part(&mut self.stream).await?;
         }
         hash.finish()?;
-        Ok(Reader::open(file)?)
+        let snapshot = Reader::open(file)?;
+        // A member sends its own state, and may not be the member that has served the reads.
+        if snapshot.revision < self.revision_min
+            || snapshot.auth.revision() < self.auth_revision_min
+        {
+            return Err(Error::Obstacle(format!(
+                "a member of the source that lags has sent the snapshot; retry, or {AVOID_BALANCER}"
+            )));
+        }
+        Ok(snapshot)
     }
 }
 

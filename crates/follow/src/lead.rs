@@ -158,7 +158,7 @@ async fn rehearse<H: Host>(
     if version != Some(host.state().cluster.auth.version()) {
         refresh_users(host, source, session).await?;
     }
-    settings::commit(host, session, settings::leases(host, source, 0).await?).await?;
+    settings::commit(host, session, settings::recent_leases(host, source, 0).await?).await?;
     settings::copy_limits(host, source).await?;
     let known = host.state().store.compacted();
     source.compacted_after(known).await.map(drop)

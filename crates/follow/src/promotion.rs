@@ -54,9 +54,9 @@ pub(crate) async fn promote<H: Host>(
     let cluster = current(host).await?.cluster;
     let (following, version) = (&cluster.following, source.auth_version().await?);
     let mut users = Bytes::new();
+    progress("reading the leases", 0, 0);
+    let leases = settings::leases(host, &source, usize::MAX).await?;
     if following.is_verified && version == Some(cluster.auth.version()) {
-        progress("reading the leases", 0, 0);
-        let leases = settings::leases(host, &source, usize::MAX).await?;
         settings::commit(host, following.session, leases).await?;
     } else {
         let (_, auth) = verify_with(host, &source, progress).await?;

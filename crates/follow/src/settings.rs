@@ -1,10 +1,11 @@
 //! Copies the parts of the source that make no event: leases, compactions, users, quotas and rates.
 
-use crate::download::Download;
+use crate::download::{AVOID_BALANCER, Download};
 use crate::error::Error;
 use crate::host::{self, Connection, Host, Member};
 use crate::source::{Kind, Source, implemented};
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use prost::Message;
 use proto::etcdserverpb as pb;
@@ -28,6 +29,19 @@ const PAUSE_FACTOR: u32 = 20;
 const LEASE_CALLS_MAX: usize = 64;
 /// The leases in one entry.
 const ENTRY_LEASES_MAX: usize = 4096;
+/// The lists of leases, and the reads before each, that may pass a balancer until one member has
+/// served both a read and a list.
+const LISTS_MAX: usize = 8;
+const READS_MAX: usize = 16;
+
+/// The leases of one member of the source.
+struct Listing {
+    /// This member's store from before the list, so that it has no lease that is newer.
+    store: View,
+    ids: BTreeSet<i64>,
+    /// Whether the list has every change that was acknowledged before it was requested.
+    is_current: bool,
+}
 
 /// Keeps the leases, the compacted revision, the quotas and the rates current.
 pub(crate) async fn poll(
@@ -37,7 +51,8 @@ pub(crate) async fn poll(
 ) -> Result<Infallible, Error> {
     loop {
         let began = Instant::now();
-        let mut settings = leases(member, source, 0).await?;
+        let listing = Listing::read(member, source, 1).await?;
+        let mut settings = listing.changes(source, |_| false).await?;
         // Not the time that many new leases take, after which the next poll is short.
         let pause =
             if settings.leases.is_empty() { PAUSE_FACTOR * began.elapsed() } else { POLL_PAUSE };
@@ -116,20 +131,79 @@ pub(crate) async fn leases(
     source: &Source<impl Connection>,
     refreshed_max: usize,
 ) -> Result<CopiedSettings, Error> {
-    // Taken first, so that it has no lease that is newer than the list.
-    let store = member.state().store;
-    // The list is that of one member, which this read makes current.
-    source.revision().await?;
-    let list = source.call::<pb::LeaseLeasesResponse>("/etcdserverpb.Lease/LeaseLeases", ()).await;
-    let listed: BTreeSet<i64> =
-        list.map_err(Error::of_source)?.leases.iter().map(|it| it.id).collect();
-    let is_known =
-        |id: i64| store.lease(LeaseId(id)).is_some_and(|it| it.ttl < LeaseGrant::TTL_MAX);
-    let asked = listed.iter().copied().filter(|id| listed.len() <= refreshed_max || !is_known(*id));
-    let found = granted(source, asked).await?.into_iter().filter_map(|(id, ttl)| Some((id, ttl?)));
-    let ended = store.leases().filter(|it| it.keys == 0 && !listed.contains(&it.id.0));
-    let (leases, ended_leases) = (changed_leases(&store, found), ended.map(|it| it.id.0).collect());
-    Ok(CopiedSettings { leases, ended_leases, ..CopiedSettings::default() })
+    let listing = Listing::read(member, source, LISTS_MAX).await?;
+    if !listing.is_current {
+        return Err(Error::Obstacle(format!(
+            "the member of the source that lists the leases serves no reads, so it may lack new \
+             leases; {AVOID_BALANCER}"
+        )));
+    }
+    listing.changes(source, |_| listing.ids.len() <= refreshed_max).await
+}
+
+/// As [`leases`], but accepts a list that may lack the newest ones.
+pub(crate) async fn recent_leases(
+    member: &impl Member,
+    source: &Source<impl Connection>,
+    refreshed_max: usize,
+) -> Result<CopiedSettings, Error> {
+    let listing = Listing::read(member, source, LISTS_MAX).await?;
+    listing.changes(source, |_| listing.ids.len() <= refreshed_max).await
+}
+
+impl Listing {
+    /// Lists the leases until the list is current, at most `lists_max` times.
+    ///
+    /// A member lists its own leases, which are current only after it has served a linearizable
+    /// read. A balancer may send the two calls to different members.
+    async fn read(
+        member: &impl Member,
+        source: &Source<impl Connection>,
+        lists_max: usize,
+    ) -> Result<Listing, Error> {
+        let mut listing =
+            Listing { store: member.state().store, ids: BTreeSet::new(), is_current: false };
+        let mut current_members = BTreeSet::from([source.header().await?.member_id]);
+        for lists in 1.. {
+            let list = source.call("/etcdserverpb.Lease/LeaseLeases", ()).await;
+            let pb::LeaseLeasesResponse { header, leases } = list.map_err(Error::of_source)?;
+            listing.ids = leases.iter().map(|it| it.id).collect();
+            listing.is_current = current_members.contains(&header.unwrap_or_default().member_id);
+            if listing.is_current || lists == lists_max {
+                break;
+            }
+            let headers = try_join_all((0..READS_MAX).map(|_| source.header())).await?;
+            current_members.extend(headers.iter().map(|it| it.member_id));
+        }
+        Ok(listing)
+    }
+
+    /// Returns the changes that give the store these leases. Asks for the time-to-live of each new
+    /// lease, and of each known one that `is_refreshed`.
+    async fn changes(
+        &self,
+        source: &Source<impl Connection>,
+        is_refreshed: impl Fn(i64) -> bool,
+    ) -> Result<CopiedSettings, Error> {
+        let Listing { store, ids, .. } = self;
+        let is_known =
+            |id: i64| store.lease(LeaseId(id)).is_some_and(|it| it.ttl < LeaseGrant::TTL_MAX);
+        let asked = ids.iter().copied().filter(|id| is_refreshed(*id) || !is_known(*id));
+        let found =
+            granted(source, asked).await?.into_iter().filter_map(|(id, ttl)| Some((id, ttl?)));
+        let unlisted = store.leases().filter(|it| it.keys == 0 && !ids.contains(&it.id.0));
+        let mut ended_leases: Vec<_> = unlisted.map(|it| it.id.0).collect();
+        // The source's leader responds about a single lease, whichever member gets the call.
+        if !self.is_current {
+            let ttls = granted(source, ended_leases).await?.into_iter();
+            ended_leases = ttls.filter(|(_, ttl)| ttl.is_none()).map(|(id, _)| id).collect();
+        }
+        Ok(CopiedSettings {
+            leases: changed_leases(store, found),
+            ended_leases,
+            ..Default::default()
+        })
+    }
 }
 
 /// Returns the time-to-live with which each lease was granted; `None` if it has ended.

@@ -56,14 +56,20 @@ impl<C: Connection> Source<C> {
         decode(timeout(CALL_TIMEOUT, response).await.map_err(timed_out)??)
     }
 
-    /// Returns the current revision. This member has then applied everything before the call.
+    /// Returns the current revision.
     ///
     /// # Errors
     /// When the source does not confirm it.
     pub async fn revision(&self) -> Result<i64, Error> {
+        Ok(self.header().await?.revision)
+    }
+
+    /// Returns the header of a linearizable read. The member that it names has then applied
+    /// everything before the call.
+    pub(crate) async fn header(&self) -> Result<pb::ResponseHeader, Error> {
         let response: pb::RangeResponse =
             self.call(RANGE, probe()).await.map_err(Error::of_source)?;
-        Ok(response.header.unwrap_or_default().revision)
+        Ok(response.header.unwrap_or_default())
     }
 
     /// Returns the current revision, which must not be before `own`: one that this cluster had

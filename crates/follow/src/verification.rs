@@ -53,7 +53,7 @@ pub(crate) async fn verify_with<H: Host>(
     let is_later = host.state().cluster.auth.revision() > snapshot.auth.revision();
     let users =
         if is_later { Default::default() } else { settings::changed_users(host, &snapshot.auth)? };
-    let leases = settings::leases(host, source, usize::MAX).await?;
+    let leases = settings::recent_leases(host, source, usize::MAX).await?;
     settings::commit(host, session, CopiedSettings { users, ..leases }).await?;
     report(host, session, Finding::Verified(revision)).await?;
     Ok((revision, snapshot.auth))

@@ -23,6 +23,8 @@ pub struct Reader<S> {
     pub leases: Vec<(i64, i64)>,
     /// The compacted revision, or -1. Versions that it discards may still be there.
     pub compacted: i64,
+    /// The revision of the store.
+    pub revision: i64,
     source: S,
     pages: Pages,
     keys: Tree,
@@ -58,12 +60,16 @@ impl<S: Source> Reader<S> {
     /// # Errors
     /// When the file cannot be read, or that part of it is invalid.
     pub fn open(source: S) -> Result<Reader<S>, Error> {
-        let mut pages = Pages::new(Database::open(&source, source.bytes()?)?);
+        let database = Database::open(&source, source.bytes()?)?;
+        let (mut pages, mut last_key) = (Pages::new(database), Vec::new());
         let (mut buckets, mut metadata, mut keys) =
             (pages.buckets(&source)?, Metadata::default(), None);
         while let Some((name, header)) = buckets.next(&mut pages, &source)? {
             let (bucket, mut records) = (Bucket::named(name), pages.bucket(header, &source)?);
             if bucket == Bucket::Keys {
+                // With its own record of pages, because the cursor reads the same ones later.
+                let mut path = Pages::new(database);
+                last_key = path.bucket(header, &source)?.last_key(&mut path, &source)?;
                 keys = Some(records);
                 continue;
             }
@@ -74,7 +80,9 @@ impl<S: Source> Reader<S> {
         let Metadata { auth, leases, compacted, .. } = metadata;
         let (auth, keys) =
             (Auth::from_etcd(auth).map_err(Error::corrupt)?, keys.ok_or(Error::NotASnapshot)?);
-        Ok(Reader { auth, leases, compacted: compacted.unwrap_or(-1), source, pages, keys })
+        let last = if last_key.is_empty() { 1 } else { schema::decode_revision(&last_key)?.0 };
+        let compacted = compacted.unwrap_or(-1);
+        Ok(Reader { auth, leases, compacted, revision: last.max(compacted), source, pages, keys })
     }
 
     /// Returns the next version in history order. One without a key is the record of a bump.

@@ -2,7 +2,7 @@
 
 use crate::bolt::Writer;
 use crate::schema::{self, encode_revision};
-use crate::{Contents, Encoder, Error, HashCheck, load, status};
+use crate::{Contents, Encoder, Error, HashCheck, Reader, load, status};
 use replica::Auth;
 use store::{Command, Compact, DeleteRange, LeaseGrant, LeaseId, Put, Revision, Store, Version};
 
@@ -54,6 +54,7 @@ fn stores_of_every_tree_shape_survive_encoding() {
         assert_eq!((ours.revision(), ours.compacted()), (theirs.revision(), theirs.compacted()));
         assert!(ours.versions(0).unwrap().eq(theirs.versions(0).unwrap()), "{keys} keys");
         assert!(ours.leases().eq(theirs.leases()));
+        assert_eq!(Reader::open(encode(&store, 128)).unwrap().revision, ours.revision().0);
     }
 }
 

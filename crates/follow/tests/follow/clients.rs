@@ -64,6 +64,11 @@ impl World {
         let _ = self.execute_at_source(&self.request(Operation::Write(compact)));
     }
 
+    /// Executes a command directly at the source, which must accept it.
+    pub fn command_source(&self, command: Command) {
+        self.execute_at_source(&self.request(Operation::Write(command))).unwrap();
+    }
+
     pub fn request(&self, operation: Operation) -> Request {
         Request { id: self.rules.borrow_mut().next_id(), operation }
     }

@@ -1,6 +1,5 @@
 //! Makes the source differ from the follower, which must then be noticed.
 
-use crate::machine::Operation;
 use crate::operators::Order;
 use crate::rules::keys;
 use crate::source::{RELEASES, rebuilt};
@@ -63,7 +62,7 @@ fn simulate(scenario: impl AsyncFn(&Rc<World>)) {
 fn put_some(world: &World, count: u64) {
     for _ in 0..count {
         let put = Command::Put(world.put(format!("k{}", world.below(8)).into()));
-        world.execute_at_source(&world.request(Operation::Write(put))).unwrap();
+        world.command_source(put);
     }
 }
 
@@ -80,7 +79,8 @@ fn change_a_value(world: &World) {
     replace_store(world, changed);
 }
 
-fn replace_store(world: &World, store: Store) {
+/// Gives the source other data, with the same cluster id and users.
+pub fn replace_store(world: &World, store: Store) {
     world.rules.borrow_mut().expects_difference = true;
     let auth = world.source.borrow().machine.auth.clone();
     world.source.borrow_mut().restore(store, auth);

@@ -12,6 +12,8 @@ pub enum Fault {
     QuorumLoss,
     LeaderChange,
     SourceRestart,
+    /// This member of the source applies nothing, unless a linearizable read makes it.
+    SourceLag(usize),
     /// The member cannot reach the source.
     Partition(usize),
     /// An operator's next request takes effect long after it has failed.
@@ -34,7 +36,7 @@ pub struct Trap {
 }
 
 impl World {
-    /// Returns every kind of fault, at these members.
+    /// Returns the faults that can interrupt a promotion, at these members.
     pub fn faults_at(members: &[usize]) -> Vec<Fault> {
         use Fault::*;
         let of_members = members.iter().flat_map(|it| [Crash(*it), Isolation(*it), Partition(*it)]);
@@ -67,6 +69,7 @@ impl World {
                 let mut source = self.source.borrow_mut();
                 (source.starts, source.unreachable_until) = (source.starts + 1, [end(); MEMBERS]);
             }
+            Fault::SourceLag(member) => self.source.borrow_mut().lag(member, end()),
             Fault::Partition(member) => self.source.borrow_mut().unreachable_until[member] = end(),
             Fault::LateRequest => self.trap.borrow_mut().delays_request = true,
             Fault::Disarm => self.disarm(),

@@ -1,10 +1,10 @@
 //! The traits of the crate `follow`, implemented on the simulated world.
 
 use crate::cluster::Entry;
-use crate::streams::SimStream;
+use crate::connection::SimConnection;
 use crate::world::{World, ms};
 use bytes::Bytes;
-use follow::{Connection, Host, Member, Scratch, State};
+use follow::{Host, Member, Scratch, State};
 use prost::Message as _;
 use replica::RequestKind;
 use std::io;
@@ -16,7 +16,7 @@ use wire::log::FollowChange;
 
 static URLS: LazyLock<[String; 2]> = LazyLock::new(|| ["first", "second"].map(String::from));
 
-/// A member of the follower, and also its connection to the source.
+/// A member of the follower.
 #[derive(Clone)]
 pub struct SimHost {
     pub world: Rc<World>,
@@ -73,7 +73,7 @@ impl Member for SimHost {
 }
 
 impl Host for SimHost {
-    type Connection = SimHost;
+    type Connection = SimConnection;
     type Scratch = MemoryFile;
 
     fn cluster_id(&self) -> u64 {
@@ -97,8 +97,9 @@ impl Host for SimHost {
         false
     }
 
-    async fn connect(&self, _: &str) -> Result<SimHost, Status> {
-        Ok(self.clone())
+    async fn connect(&self, url: &str) -> Result<SimConnection, Status> {
+        let member = URLS.iter().position(|it| it == url).unwrap();
+        Ok(SimConnection { host: self.clone(), member })
     }
 
     fn scratch(&self, bytes: u64) -> io::Result<MemoryFile> {
@@ -111,20 +112,6 @@ impl Host for SimHost {
 
     fn secret(&self) -> io::Result<Bytes> {
         Ok(self.world.below(u64::MAX).to_le_bytes().repeat(4).into())
-    }
-}
-
-impl Connection for SimHost {
-    type Stream = SimStream;
-
-    async fn call(&self, path: &'static str, request: Bytes) -> Result<Bytes, Status> {
-        let is_operator = self.is_operator;
-        self.at_source(move |world| world.serve(path, request, is_operator)).await
-    }
-
-    async fn open(&self, path: &'static str, request: Bytes, _: bool) -> Result<SimStream, Status> {
-        let host = self.clone();
-        self.at_source(move |_| Ok(SimStream::open(host, path, request))).await
     }
 }
 

@@ -6,9 +6,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+mod balancers;
 mod bursts;
 mod clients;
 mod cluster;
+mod connection;
 mod differences;
 mod faults;
 mod host;

@@ -1,5 +1,6 @@
 //! Runs in which a seed chooses the source's release, the faults and the operators' commands.
 
+use crate::connection::Route;
 use crate::faults::Fault;
 use crate::operators::Order;
 use crate::source::RELEASES;
@@ -41,6 +42,12 @@ fn seed_determines_the_run() {
 fn simulate(seed: u64, reached: &mut Reached) {
     run(seed, RELEASES[(seed % 3) as usize], reached, async |world| {
         world.long_values.set(world.pick(&[0, 0, 0, 6]));
+        world.route.set(world.pick(&[
+            Route::Direct,
+            Route::Direct,
+            Route::RoundRobin(0),
+            Route::Random,
+        ]));
         world.write_at_source(world.pick(&[0, 5, 30]));
         if world.one_in(2) {
             world.compact_source(world.below(3));
@@ -67,6 +74,9 @@ async fn episode(world: &Rc<World>) {
     if world.cluster.following().phase() == Phase::Fenced {
         let _ = world.order(member, Order::Resume).await;
         return;
+    }
+    if world.one_in(4) {
+        world.inject(Fault::SourceLag(world.any_member()), world.fault_duration());
     }
     match world.below(16) {
         0..4 => world.inject(fault, world.fault_duration()),

@@ -8,12 +8,38 @@ use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{self as pb, AlarmType};
 use proto::follow::{FenceRequest, State, StatusResponse};
 use proto::mvccpb;
-use store::{KeyValue, LeaseId, Range};
+use replica::Auth;
+use std::sync::Arc;
+use store::{KeyValue, LeaseId, Range, View};
 use tonic::Status;
 
+/// A member of the source, with the state that it has applied.
+#[derive(Clone)]
+pub struct Responder {
+    pub release: Release,
+    pub cluster_id: u64,
+    pub member: usize,
+    pub store: View,
+    pub auth: Arc<Auth>,
+}
+
+/// Returns whether a member responds to a call only once it has all committed entries.
+pub fn is_linearizable(method: &str, request: &Bytes) -> bool {
+    match method {
+        "Range" => !decode::<pb::RangeRequest>(request.clone()).serializable,
+        _ => ["LeaseTimeToLive", "AuthStatus"].contains(&method),
+    }
+}
+
 impl World {
-    /// Executes a call. `is_operator` is false for the calls of `follow::lead`.
-    pub fn serve(&self, path: &str, request: Bytes, is_operator: bool) -> Result<Bytes, Status> {
+    /// Executes a call at a member. `is_operator` is false for the calls of `follow::lead`.
+    pub fn serve(
+        &self,
+        member: usize,
+        path: &str,
+        request: Bytes,
+        is_operator: bool,
+    ) -> Result<Bytes, Status> {
         let release = self.source.borrow().release;
         let listed_fences = || {
             let fences = self.source.borrow().fences();
@@ -37,7 +63,15 @@ impl World {
                 self.set_fence(request.member_id, request.action() == AlarmAction::Activate);
                 Vec::new()
             }
-            (method, _) => self.source.borrow().read(method, request)?,
+            (method, _) => {
+                let mut source = self.source.borrow_mut();
+                if is_linearizable(method, &request)
+                    && (method, release) != ("AuthStatus", Release::Etcd34)
+                {
+                    source.catch_up(member);
+                }
+                source.responder(member).read(method, request)?
+            }
         };
         Ok(response.into())
     }
@@ -50,14 +84,16 @@ impl Source {
         (status.cluster_id, status.fences) = (self.cluster_id, fences);
         status.encode_to_vec()
     }
+}
 
-    fn read(&self, method: &str, request: Bytes) -> Result<Vec<u8>, Status> {
-        let store = self.machine.store.as_view();
+impl Responder {
+    pub fn read(&self, method: &str, request: Bytes) -> Result<Vec<u8>, Status> {
+        let store = &self.store;
         Ok(match method {
             "Range" => self.range(decode(request))?.encode_to_vec(),
             "LeaseLeases" => {
                 let leases = store.leases().map(|it| pb::LeaseStatus { id: it.id.0 }).collect();
-                pb::LeaseLeasesResponse { leases, header: None }.encode_to_vec()
+                pb::LeaseLeasesResponse { leases, header: self.header() }.encode_to_vec()
             }
             "LeaseTimeToLive" => {
                 let pb::LeaseTimeToLiveRequest { id, .. } = decode(request);
@@ -66,7 +102,7 @@ impl Source {
                     .encode_to_vec()
             }
             "AuthStatus" if self.release != Release::Etcd34 => {
-                let (auth_revision, enabled) = self.machine.auth.version();
+                let (auth_revision, enabled) = self.auth.version();
                 pb::AuthStatusResponse { auth_revision, enabled, header: None }.encode_to_vec()
             }
             _ => return Err(Status::unimplemented(method)),
@@ -76,15 +112,20 @@ impl Source {
     fn range(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse, Status> {
         let pb::RangeRequest { key, range_end, limit, revision, count_only, .. } = request;
         let range = Range { key, range_end, limit, revision, count_only, ..Range::default() };
-        let found = self.machine.store.as_view().range(&range);
+        let found = self.store.range(&range);
         let found = found.map_err(|refusal| Status::out_of_range(refusal.to_string()))?;
-        let (cluster_id, revision) = (self.cluster_id, self.machine.revision());
         Ok(pb::RangeResponse {
-            header: Some(pb::ResponseHeader { cluster_id, revision, ..Default::default() }),
+            header: self.header(),
             kvs: found.kvs.into_iter().map(key_value).collect(),
             more: found.more,
             count: found.count,
         })
+    }
+
+    fn header(&self) -> Option<pb::ResponseHeader> {
+        let (cluster_id, member_id) = (self.cluster_id, self.member as u64 + 1);
+        let revision = self.store.revision().0;
+        Some(pb::ResponseHeader { cluster_id, member_id, revision, ..Default::default() })
     }
 }
 

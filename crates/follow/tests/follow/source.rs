@@ -2,6 +2,7 @@
 
 use crate::cluster::MEMBERS;
 use crate::machine::{Machine, Operation, Request};
+use crate::service::Responder;
 use crate::world::World;
 use replica::{Auth, Following};
 use std::collections::BTreeSet;
@@ -21,7 +22,7 @@ pub enum Release {
 
 pub const RELEASES: [Release; 3] = [Release::Etcd37, Release::Etcd34, Release::RaftKv];
 
-/// All members of the source as one: none of them lags.
+/// The committed state of the source, and the earlier states of the members that lag.
 pub struct Source {
     pub release: Release,
     pub cluster_id: u64,
@@ -38,6 +39,8 @@ pub struct Source {
     pub unreachable_until: [Instant; MEMBERS],
     /// The member ids of etcd's CORRUPT alarms.
     alarms: BTreeSet<u64>,
+    /// The state at which each member has paused, and the time at which it catches up.
+    lags: [Option<(Responder, Instant)>; MEMBERS],
 }
 
 impl Source {
@@ -52,6 +55,7 @@ impl Source {
             restorations: 0,
             unreachable_until: [Instant::now(); MEMBERS],
             alarms: BTreeSet::new(),
+            lags: Default::default(),
         }
     }
 
@@ -63,11 +67,36 @@ impl Source {
         self.alarms.iter().chain(&self.machine.following.fences).copied().collect()
     }
 
+    /// Keeps a member at its present state until a time, or until it serves a linearizable read.
+    pub fn lag(&mut self, member: usize, until: Instant) {
+        self.lags[member] = Some((self.responder(member), until));
+    }
+
+    /// Ends a member's lag, as a linearizable read does.
+    pub fn catch_up(&mut self, member: usize) {
+        self.lags[member] = None;
+    }
+
+    /// Returns the state from which a member serves the calls that need no consensus.
+    pub fn responder(&self, member: usize) -> Responder {
+        match &self.lags[member] {
+            Some((paused, until)) if Instant::now() < *until => paused.clone(),
+            _ => Responder {
+                release: self.release,
+                cluster_id: self.cluster_id,
+                member,
+                store: self.machine.store.view(),
+                auth: Arc::clone(&self.machine.auth),
+            },
+        }
+    }
+
     /// Replaces the data, as a restore from a snapshot does.
     pub fn restore(&mut self, store: Store, auth: Arc<Auth>) {
         (self.past, self.past_users) = (store.copy(), vec![Arc::clone(&auth)]);
         self.machine = Machine { store, auth, following: Following::default() };
         self.alarms.clear();
+        self.lags = Default::default();
         self.starts += 1;
         self.restorations += 1;
     }

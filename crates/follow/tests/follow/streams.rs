@@ -1,8 +1,8 @@
 //! The source's watches and snapshots.
 
 use crate::host::SimHost;
-use crate::service::{decode, key_value};
-use crate::source::{Release, Source, rebuilt};
+use crate::service::{Responder, decode, key_value};
+use crate::source::{Release, rebuilt};
 use crate::world::{World, ms};
 use bytes::Bytes;
 use follow::{Piece, Stream};
@@ -20,7 +20,7 @@ const PAGE_BYTES: usize = 512;
 
 pub struct SimStream {
     host: SimHost,
-    /// [`Source::starts`] when the stream was opened.
+    /// The count of the source's starts when the stream was opened.
     starts: u64,
     pending: VecDeque<Piece>,
     watch: Option<Watch>,
@@ -32,10 +32,10 @@ struct Watch {
 }
 
 impl SimStream {
-    pub fn open(host: SimHost, path: &str, request: Bytes) -> SimStream {
+    pub fn open(host: SimHost, member: usize, path: &str, request: Bytes) -> SimStream {
         let (starts, mut pending) = (host.world.source.borrow().starts, VecDeque::new());
         if path.ends_with("/Snapshot") {
-            pending.extend(snapshot(&host.world.source.borrow()));
+            pending.extend(snapshot(&host.world.source.borrow().responder(member)));
             return SimStream { host, starts, pending, watch: None };
         }
         let Some(RequestUnion::CreateRequest(create)) =
@@ -125,12 +125,12 @@ fn event(change: Change) -> mvccpb::Event {
 }
 
 /// Returns the database in one response, and its hash in another.
-fn snapshot(source: &Source) -> [Piece; 2] {
-    let mut view = source.machine.store.view();
+fn snapshot(source: &Responder) -> [Piece; 2] {
+    let mut view = source.store.clone();
     if source.release == Release::Etcd34 {
         view = rebuilt(&view, |it| it.version != 0 || it.mod_revision != view.compacted()).view();
     }
-    let encoder = Encoder::with_page_size(&view, &source.machine.auth, PAGE_BYTES);
+    let encoder = Encoder::with_page_size(&view, &source.auth, PAGE_BYTES);
     let mut database = Bytes::from(encoder.into_bytes());
     let hash = database.split_off(database.len() - 32);
     [database, hash].map(|blob| piece(&SnapshotResponse { blob, ..Default::default() }, true))

@@ -1,7 +1,6 @@
 //! Promotes without the source in the middle of a second copy.
 
 use crate::faults::Fault;
-use crate::machine::Operation;
 use crate::operators::Order;
 use crate::source::RELEASES;
 use crate::world::{Reached, World, run, seeds};
@@ -62,6 +61,6 @@ fn write_many_keys(world: &World) {
     let puts = (0..9000).map(|n| Op::Put(world.put(format!("many{n}").into()))).collect::<Vec<_>>();
     for success in puts.chunks(100).map(<[Op]>::to_vec) {
         let txn = Command::Txn(Txn { success, ..Txn::default() });
-        world.execute_at_source(&world.request(Operation::Write(txn))).unwrap();
+        world.command_source(txn);
     }
 }

@@ -1,6 +1,7 @@
 //! One run: both clusters, the random numbers, and the tasks on a paused clock.
 
 use crate::cluster::Cluster;
+use crate::connection::Route;
 use crate::faults::Trap;
 use crate::rules::Rules;
 use crate::source::{Release, Source};
@@ -21,6 +22,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 pub struct World {
     pub source: RefCell<Source>,
     pub source_changed: Notify,
+    pub route: Cell<Route>,
     pub cluster: Cluster,
     pub rules: RefCell<Rules>,
     pub trap: RefCell<Trap>,
@@ -82,6 +84,7 @@ impl World {
         World {
             source: RefCell::new(Source::new(release)),
             source_changed: Notify::new(),
+            route: Cell::new(Route::Direct),
             cluster: Cluster::new(),
             rules: RefCell::default(),
             trap: RefCell::default(),

@@ -148,6 +148,21 @@ impl Tree {
             _ => check_order(&mut self.last_key, key).map(|()| Some((key, value))),
         }
     }
+
+    /// Returns the last key of a tree that was not read yet; empty if it has none. Reads only the
+    /// pages on the way to it.
+    pub(crate) fn last_key(
+        mut self,
+        pages: &mut Pages,
+        source: &dyn Source,
+    ) -> Result<Vec<u8>, Error> {
+        while let Some(child) = self.path.last().and_then(|it| elements(&it.bytes, BRANCH)?.last())
+        {
+            self.path = vec![Node::new(pages.read_node(number(child, 8, 8), source)?)];
+        }
+        while self.next(pages, source)?.is_some() {}
+        Ok(self.last_key)
+    }
 }
 
 impl Node {
