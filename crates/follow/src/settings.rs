@@ -13,6 +13,7 @@ use proto::sharing::{QuotaListResponse, RatesListResponse};
 use replica::{Auth, EtcdAuth, RequestKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 use store::{LeaseGrant, LeaseId, View};
 use tokio::time::{Instant, sleep};
@@ -49,10 +50,13 @@ pub(crate) async fn poll(
     source: &Source<impl Connection>,
     session: u64,
 ) -> Result<Infallible, Error> {
+    let mut page = Vec::new();
     loop {
         let began = Instant::now();
         let listing = Listing::read(member, source, 1).await?;
-        let mut settings = listing.changes(source, |_| false).await?;
+        // An id may have been granted again with another time-to-live, which no list shows.
+        page = listing.page_after(page.last().copied());
+        let mut settings = listing.changes(source, |id| page.binary_search(&id).is_ok()).await?;
         // Not the time that many new leases take, after which the next poll is short.
         let pause =
             if settings.leases.is_empty() { PAUSE_FACTOR * began.elapsed() } else { POLL_PAUSE };
@@ -176,6 +180,13 @@ impl Listing {
             current_members.extend(headers.iter().map(|it| it.member_id));
         }
         Ok(listing)
+    }
+
+    /// Returns as many ids after `last` as are asked about at once, or else the first ones.
+    fn page_after(&self, last: Option<i64>) -> Vec<i64> {
+        let last = last.filter(|last| self.ids.last() > Some(last));
+        let rest = self.ids.range((last.map_or(Unbounded, Excluded), Unbounded));
+        rest.copied().take(LEASE_CALLS_MAX).collect()
     }
 
     /// Returns the changes that give the store these leases. Asks for the time-to-live of each new

@@ -15,6 +15,7 @@ mod differences;
 mod faults;
 mod host;
 mod interruptions;
+mod leases;
 mod machine;
 mod network;
 mod operators;
