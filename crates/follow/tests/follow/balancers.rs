@@ -18,7 +18,8 @@ fn promotion_through_a_balancer_keeps_all_leases_and_users() {
     for seed in seeds(30) {
         simulate(seed, RELEASES[(seed % 3) as usize], async |world| {
             world.route.set(world.pick(&[Route::Random, Route::RoundRobin(world.any_member())]));
-            (1..MEMBERS).for_each(|member| world.inject(Fault::SourceLag(member), 60_000));
+            // The member that serves a linearizable read catches up.
+            (0..MEMBERS).for_each(|member| world.inject(Fault::SourceLag(member), 60_000));
             grant(world, 7);
             let user = world.request(Operation::AddUser);
             let revision = world.execute_at_source(&user).unwrap();

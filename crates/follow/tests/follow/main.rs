@@ -13,6 +13,7 @@ mod cluster;
 mod connection;
 mod differences;
 mod faults;
+mod fields;
 mod host;
 mod interruptions;
 mod leases;
