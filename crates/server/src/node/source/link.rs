@@ -129,6 +129,8 @@ impl Link {
         self.lag(service);
         let probes = &mut *self.lock();
         (probes.last, probes.failure, probes.failing_since) = (Some(probe), None, None);
+        // The store never reaches the revisions that a restore of the source has lost.
+        probes.pending.retain(|(_, revision)| *revision <= probe.1);
         if probes.pending.len() < SOURCE_PROBES_MAX {
             probes.pending.push_back(probe);
         }
