@@ -161,8 +161,7 @@ async fn require_contained<H: Host>(
         compared => compared?.kept.is_some(),
     };
     // In a gap, keys that the source never had look like keys that it has deleted.
-    let predecessors = [host.cluster_id(), state.following().source];
-    if has_gap && !is_successor(source, predecessors, revision).await? {
+    if has_gap && !is_successor(host, source, state).await? {
         return Err(Error::Obstacle(format!(
             "the source has compacted past revision {revision}, so it cannot show that it has all of \
              this cluster's writes. {ACTION}"
@@ -171,17 +170,22 @@ async fn require_contained<H: Host>(
     Ok(())
 }
 
-/// Returns whether the source was promoted from one of these clusters, with this revision or more.
+/// Returns whether the source was promoted with all of this cluster's revisions: from this cluster,
+/// or from this cluster's source.
 async fn is_successor(
+    host: &impl Host,
     source: &Source<impl Connection>,
-    clusters: [u64; 2],
-    revision: i64,
+    state: &State,
 ) -> Result<bool, Error> {
     if source.kind != Kind::RaftKv {
         return Ok(false);
     }
-    let status = source.follow_status().await?;
-    Ok(clusters.contains(&status.source_cluster_id) && status.promoted_revision >= revision)
+    let (status, revision) = (source.follow_status().await?, state.store.revision().0);
+    if status.source_cluster_id == host.cluster_id() {
+        // A lower revision is that of a restore, after which this cluster may have accepted writes.
+        return Ok(status.promoted_revision == revision);
+    }
+    Ok(status.source_cluster_id == state.following().source && status.promoted_revision >= revision)
 }
 
 /// Ends all contact with the source.

@@ -119,7 +119,10 @@ fn obstacles(
 /// Describes what a fenced cluster at this revision has that its successor lacks.
 fn superseded(Successor { cluster, common_revision, .. }: Successor, revision: i64) -> String {
     let own = match common_revision {
-        0 => ", and may lack any of this one's revisions".to_owned(),
+        // A successor that has more than this cluster was promoted before a restore of this one.
+        _ if common_revision == 0 || common_revision > revision => {
+            ", and may lack any of this one's revisions".to_owned()
+        }
         _ if revision > common_revision => {
             format!(". Revisions {} to {revision} exist only here", common_revision + 1)
         }
@@ -190,8 +193,9 @@ fn next_step_when_fenced(
              `raft-kv follow start URLS` names other URLs. If the successor is lost, run `raft-kv \
              follow promote --source-lost`"
         }
-        Some(it) if it.common_revision >= revision => {
-            "run `raft-kv follow start`, which checks that the successor has all data"
+        Some(it) if it.common_revision == revision => {
+            "run `raft-kv follow start`, which checks that the successor has all data. If a restore \
+             has made them differ, run `raft-kv follow restart`, which discards this cluster's data"
         }
         Some(_) => {
             "keep this cluster's own writes with `raft-kv snapshot save`, and then run `raft-kv \
