@@ -142,7 +142,10 @@ fn next_step(state: &State, contact: &Contact, status: &StatusResponse) -> Strin
         pb::State::Primary | pb::State::Promoted => "",
         pb::State::Promoting => "wait for the promotion",
         pb::State::Fenced => next_step_when_fenced(following.successor, status.revision, cause),
-        _ if following.is_stopped => "run `raft-kv follow start`",
+        _ if following.is_stopped => {
+            "run `raft-kv follow start`. If the source was restored meanwhile, run `raft-kv follow \
+             restart`, which discards this copy"
+        }
         _ if cause == Some(Cause::Standby) => {
             "run `raft-kv follow start URLS` with the primary's URLs. If no cluster accepts writes, \
              run `raft-kv follow promote --source-lost`"
@@ -182,7 +185,8 @@ fn next_step_when_fenced(
     match successor {
         None => {
             "run `raft-kv follow unfence` to accept writes again, or `raft-kv follow start URLS` to \
-             follow the cluster that has taken this one's place"
+             follow the cluster that has taken this one's place. If that lacks some of this one's \
+             data, `raft-kv follow restart URLS` discards it all"
         }
         Some(_) if cause == Some(Cause::Standby) => {
             "run `raft-kv follow start URLS` with the primary's URLs. If no cluster accepts writes, \
