@@ -14,8 +14,10 @@ pub(crate) struct Facts {
     pub(crate) revision: Revision,
     /// Requests that wait for an answer.
     pub(crate) waiting: u64,
-    /// Whether entries may have copied the revisions of another cluster.
+    /// Whether entries may have copied the revisions of another cluster, or skipped them.
     pub(crate) has_followed: bool,
+    /// The last entry that has emptied a standby's store.
+    pub(crate) discarded_at: u64,
 }
 
 /// The facts after the round before, for some rules are about the change, and counts since the start.
@@ -37,7 +39,10 @@ impl Invariants {
         let before = &self.before;
         assert!(now.applied <= now.handed_out, "what is applied was handed out");
         assert!(before.applied <= now.applied, "what is applied stays applied");
-        assert!(before.revision <= now.revision, "the revision never goes back");
+        assert!(
+            before.revision <= now.revision || before.discarded_at < now.discarded_at,
+            "the revision never goes back"
+        );
         let grown = now.applied.0 - before.applied.0;
         let risen = (now.revision.0 - before.revision.0) as u64;
         // The history of a restored cluster begins with a checkpoint at any revision.

@@ -271,12 +271,14 @@ impl Replica {
         self.context.proposals.assert_invariants(self.context.state.applied().term);
         self.forwards.assert_invariants();
         self.committed.assert_invariants();
+        let following = &self.context.state.cluster().following;
         let now = Facts {
             handed_out: self.context.node.status().applied,
             applied: self.context.state.applied().index,
             revision: self.context.state.revision(),
             waiting: self.waiting() as u64,
-            has_followed: self.context.state.cluster().following.source != 0,
+            has_followed: following.source != 0 || following.was_fenced,
+            discarded_at: following.discarded_at,
         };
         self.context.invariants.check(now);
     }

@@ -153,10 +153,10 @@ fn restored_successor_keeps_its_generation() {
 fn source_is_not_lost_while_another_member_reaches_it() {
     block_on(async {
         let source = Site::source(Kind::RaftKv, 1, None).await;
-        let mut standby = source.follower(2, &[]);
+        let mut standby = source.start_follower(2, &[]).await;
+        standby.cluster.members[0].terminate();
         standby.cluster.members[0].flags.retain(|flag| !flag.starts_with("--follow"));
         standby.start();
-        standby.until_state("following").await;
         let at_first = format!("--endpoints={} {FAIL_OVER}", standby.cluster.endpoints()[0]);
         until("the first member has a copy", async || standby.status().await["revision"] == 1)
             .await;
