@@ -41,7 +41,8 @@ impl Retention {
         let recent = (applied > Index(0)).then_some(applied);
         Retention {
             recent: recent.into_iter().collect(),
-            backlog: recent.map(|index| (index, 0)).into_iter().collect(),
+            // The archive may also lack entries from before the start.
+            backlog: recent.map(|_| (Index(0), 0)).into_iter().collect(),
             log_bytes: 0,
             holds: BTreeMap::new(),
             archived: None,
@@ -107,6 +108,14 @@ impl Retention {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn entries_before_the_first_checkpoint_of_a_start_are_kept_for_the_archive() {
+        let mut retention = Retention::new(Index(70));
+        retention.archived = Some(Index(7));
+        retention.note_checkpoint(Index(73), 0, 1 << 20);
+        assert_eq!(retention.removable(Index(73), 0), Index(7));
+    }
 
     #[test]
     fn backlog_of_the_archive_is_bounded_by_bytes_however_frequent_checkpoints_are() {
