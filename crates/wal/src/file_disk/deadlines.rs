@@ -53,11 +53,11 @@ impl Deadlines {
         else {
             return call();
         };
-        let ((sender, result), token, deadlines) = (sync_channel(1), Arc::new(()), self.clone());
+        let ((sender, result), token, began) = (sync_channel(1), Arc::new(()), Instant::now());
         let running = Arc::downgrade(&token);
         let job = move || {
-            let (_token, began) = (token, Instant::now());
-            let _ = sender.send(call().inspect(|_| deadlines.note_success(began.elapsed())));
+            let _token = token;
+            let _ = sender.send(call());
         };
         helper.send(Box::new(job)).expect("a helper lives as long as its sender");
         let wait = || {
@@ -73,7 +73,8 @@ impl Deadlines {
             return Err(timed_out());
         };
         HELPER.set(Some(helper));
-        result
+        // Not for a call that was left behind, or one file that hung would hide the next one.
+        result.inspect(|_| self.note_success(began.elapsed()))
     }
 
     /// Notes that a name no longer stands for the file that hangs.
@@ -125,6 +126,17 @@ mod tests {
         assert_eq!((read("bad"), read("good")), (false, true));
         deadlines.forget("bad");
         assert!(read("bad"));
+    }
+
+    #[test]
+    fn file_that_responds_after_its_deadline_extends_no_other_deadline() {
+        let (deadlines, (release, gate)) = (Deadlines::default(), channel::<()>());
+        assert!(deadlines.run("bad", (STEP, &|| ()), move || Ok(gate.recv())).is_err());
+        drop(release);
+        while deadlines.is_hanging("bad") {
+            std::thread::yield_now();
+        }
+        assert_eq!(deadlines.slowest(), Duration::ZERO);
     }
 
     #[test]
