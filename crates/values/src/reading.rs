@@ -234,7 +234,8 @@ impl fmt::Display for Unreadable {
             ),
             ReadError::Lost => f.write_str(
                 "it is corrupt, and no member has an intact copy; overwrite or delete the key and \
-                 compact, or restore it from a backup",
+                 compact, or restore it from a backup. First try `get --rev`, which may find the same \
+                 value in an earlier version",
             ),
         }
     }

@@ -105,9 +105,13 @@ impl Checkpoints {
     }
 
     /// Returns whether the disk counts as full, because entries would wait for a checkpoint that has
-    /// failed. After any other error than a lack of space, the peers serve without this member.
-    pub(crate) fn lacks_space(&self, context: &Context) -> bool {
-        self.failure.is_some_and(|kind| wal::is_full(&kind.into()) || context.node.is_alone())
+    /// failed. After any other error than a lack of space, a peer may serve without this member.
+    pub(crate) fn lacks_space(
+        &self,
+        context: &Context,
+        has_no_substitute: impl Fn() -> bool,
+    ) -> bool {
+        self.failure.is_some_and(|kind| wal::is_full(&kind.into()) || has_no_substitute())
             && self.unwritten.is_exceeded(&context.state)
     }
 
@@ -393,7 +397,11 @@ impl Checkpoints {
                 }
                 self.writing.end();
                 self.receiving.end(context.after_elections(1));
-                self.end_reclaiming(context, Reply::Alarmed(AlarmKind::NoSpace), outbox);
+                if !(self.failure.is_some_and(|it| wal::is_full(&it.into()))
+                    && self.reclaiming.retry())
+                {
+                    self.end_reclaiming(context, Reply::Alarmed(AlarmKind::NoSpace), outbox);
+                }
             }
         }
         None

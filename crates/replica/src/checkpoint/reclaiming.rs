@@ -7,6 +7,9 @@ use crate::space::disk::{DiskLevel, DiskPressure};
 use raft::Index;
 use std::collections::BTreeSet;
 
+/// Maximum number of attempts in a row that are repeated at once after a lack of space.
+const RETRIES_MAX: u32 = 2;
+
 /// The requests to free space, and what a new attempt could gain.
 #[derive(Debug, Default)]
 pub(crate) struct Reclaiming {
@@ -19,6 +22,8 @@ pub(crate) struct Reclaiming {
     last: Option<Attempt>,
     /// Bytes that the log has taken on the disk since the last attempt.
     log_bytes: u64,
+    /// The attempts that were repeated since the last one that wrote a checkpoint, or ended.
+    retries: u32,
 }
 
 /// The state of a member at an attempt.
@@ -94,13 +99,26 @@ impl Reclaiming {
     /// Continues with another checkpoint, because there was only space to rewrite a part of the files.
     pub(super) fn repeat(&mut self) {
         self.queued.extend(self.running.take().unwrap_or_default());
-        self.is_waiting = true;
+        (self.is_waiting, self.retries) = (true, 0);
+    }
+
+    /// Repeats an attempt that has lacked space, because the log may have taken a part of the space
+    /// that it had planned with. Returns false if there is no attempt, or it has failed too often.
+    pub(super) fn retry(&mut self) -> bool {
+        let retries = self.retries + 1;
+        let is_retried = self.is_running() && retries <= RETRIES_MAX;
+        if is_retried {
+            self.repeat();
+            self.retries = retries;
+        }
+        is_retried
     }
 
     /// Ends the attempt in progress, if any, and returns its requests. One that `has_failed` is
     /// retried as long as the disk is short.
     pub(super) fn end(&mut self, has_failed: bool) -> Vec<RequestId> {
         let Some(requests) = self.running.take() else { return Vec::new() };
+        self.retries = 0;
         if has_failed && let Some(last) = &mut self.last {
             last.applied = Index(0);
         }

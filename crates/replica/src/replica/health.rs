@@ -111,6 +111,16 @@ impl Health {
             .map(|(id, _)| *id)
     }
 
+    /// Returns whether there are connected voters, and all of them report an impairment.
+    pub(super) fn all_peers_have(
+        &self,
+        membership: &raft::Membership,
+        impairment: Impairment,
+    ) -> bool {
+        let mut voters = self.peers.iter().filter(|(id, _)| membership.is_voter(**id)).peekable();
+        voters.peek().is_some() && voters.all(|(_, (_, it))| it.impairments.contains(impairment))
+    }
+
     fn is_slow(&self, peer: NodeId) -> bool {
         self.peers_with(Impairment::DiskSlow).any(|id| id == peer)
     }

@@ -7,6 +7,7 @@ use super::Replica;
 use super::admitting::is_refused_at;
 use crate::checkpoint::digests::Agreement;
 use crate::config::SpaceLimits;
+use crate::health::impairment::Impairment;
 use crate::outbox::Outbox;
 use crate::reply::{AlarmKind, Reply};
 use crate::space::auto_compaction::AutoCompaction;
@@ -128,11 +129,21 @@ impl Replica {
         })
     }
 
+    /// Returns whether entries would wait for a checkpoint that has failed, and no voter can serve instead.
+    pub(super) fn checkpoint_lacks_space(&self) -> bool {
+        let node = &self.context.node;
+        self.checkpoints.lacks_space(&self.context, || {
+            node.is_alone()
+                || self.health.all_peers_have(node.membership(), Impairment::CheckpointsFail)
+        })
+    }
+
     /// Updates the level of the disk from its last measurement and the writes since.
     pub(super) fn update_disk(&mut self) {
+        let lacks_space = self.checkpoint_lacks_space();
         let (disk, context) = (&mut self.space.disk, &mut self.context);
         let (before, leads) = (disk.level(), context.node.status().leader == Some(context.id));
-        let needed = match self.checkpoints.lacks_space(context) {
+        let needed = match lacks_space {
             true => u64::MAX,
             false => self.checkpoints.next_bytes(context.state.store_bytes()),
         };

@@ -50,7 +50,7 @@ impl Replica {
         // A full disk refuses puts, and needs deletes and compactions to recover.
         self.checkpoints.unwritten.is_exceeded(state)
             && self.space.disk.level() < DiskLevel::Full
-            && !self.checkpoints.lacks_space(&self.context)
+            && !self.checkpoint_lacks_space()
     }
 
     /// Returns whether an append must be dropped, because entries stay in memory until they are applied.

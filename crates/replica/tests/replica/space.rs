@@ -522,3 +522,43 @@ fn concurrent_writes_stay_within_the_quota_whether_they_send_or_keep_their_value
         assert!(replies.all(|reply| is_applied(reply) || *reply == NO_SPACE));
     }
 }
+
+fn fail_checkpoints(cluster: &mut Cluster, kind: std::io::ErrorKind) {
+    for member in cluster.alive() {
+        cluster.round(member, vec![Input::Checkpoints(replica::CheckpointEvent::Failed(kind))]);
+    }
+}
+
+#[test]
+fn defragmenting_plans_again_if_its_space_was_taken_meanwhile() {
+    let (mut cluster, leader) = cluster_with(1, NO_LIMITS, 4 << 20);
+    put_many(&mut cluster, leader, 20, "v");
+    let request = cluster.request();
+    cluster.hung = Some(Vec::new());
+    cluster.round(leader, vec![Input::Defragment { request }]);
+    cluster.tick(2);
+    assert!(cluster.hung.take().is_some_and(|work| !work.is_empty()));
+    fail_checkpoints(&mut cluster, std::io::ErrorKind::StorageFull);
+    cluster.tick(2);
+    assert_eq!(cluster.reply(request), Some(&Reply::Defragmented));
+}
+
+#[test]
+fn deletes_continue_while_checkpoints_fail_at_all_members() {
+    let limits = SpaceLimits { cache_bytes: Some(20_000), ..NO_LIMITS };
+    let (mut cluster, leader) = cluster_with(3, limits, 4 << 20);
+    cluster.hung = Some(Vec::new());
+    for number in 0..100 {
+        cluster.put(leader, &format!("key{number}"), &"v".repeat(2000));
+        cluster.settle();
+    }
+    let status = cluster.status(leader);
+    assert!(status.applied < status.commit, "entries wait for a checkpoint");
+    for _ in 0..30 {
+        fail_checkpoints(&mut cluster, std::io::ErrorKind::IsADirectory);
+        cluster.tick(1);
+    }
+    let delete = DeleteRangeRequest { key: "key0".into(), ..Default::default() };
+    let reply = write(&mut cluster, leader, Proposal::new(RequestKind::DeleteRange, &delete));
+    assert!(is_applied(&reply), "{reply:?}");
+}

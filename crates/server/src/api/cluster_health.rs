@@ -41,6 +41,10 @@ impl Shared {
             Some(Change::Promote(_)) if voters.insert(id) => None,
             _ => return false,
         };
+        // This member cannot commit a test entry, which says nothing about the others.
+        if self.ailment() == Some(Ailment::DiskFull) {
+            return false;
+        }
         let since = self.test_cluster(leaving).await;
         let state = self.published.load();
         let works = |since| state.cluster_health(since).has_quorum_of(&voters, |_| true);
