@@ -77,10 +77,11 @@ impl Cluster {
         let has_failed = has_failed && !(leader_changed.is_some() && self.clocks_differ(130));
         let has_failed = has_failed && !self.lags(id) && !self.installs_now(id);
         // With room for one value, a member applies a put per checkpoint, and may fall behind a leader
-        // that has more.
+        // that has more. If the leader falls behind so, the writes of all members queue.
         let is_overloaded = self.scenario.members.has_small_caches
             && matches!(reply, Reply::TimedOut)
-            && self.oracle.seen(id).is_some_and(|it| it.applied < it.commit);
+            && (self.oracle.seen(id).is_some_and(|it| it.applied < it.commit)
+                || asked.fingerprint.is_some() && self.requests.leader_behind_at > asked.at);
         let has_failed = has_failed && !is_overloaded;
         // A write that hung when the faults ended may last longer.
         let quiet_from = self.faults.disturbed_until + self.scenario.members.election();

@@ -19,6 +19,8 @@ pub struct Requests {
     pub count: u64,
     /// The member that last went on from another one's checkpoint, and when. One that comes too late is not used.
     pub last_install: Option<(NodeId, Micros)>,
+    /// The last time at which a leader had not applied all committed entries after a turn.
+    pub leader_behind_at: Micros,
     /// Members that are asked for a read while they receive a checkpoint. Nobody gives that up, so it must be served
     /// when the member has caught up.
     pub asked_if_they_lag: Vec<NodeId>,

@@ -11,6 +11,9 @@ impl Cluster {
     pub(crate) fn observe(&mut self, id: NodeId) {
         let before = self.oracle.seen(id);
         self.oracle.observe(&self.nodes.machines, id, &mut self.marks);
+        if self.oracle.seen(id).is_some_and(|it| it.leader == Some(id) && it.applied < it.commit) {
+            self.requests.leader_behind_at = self.events.now();
+        }
         let Some(status) = self.status(id) else { return };
         let shown = self.process(id).map(|process| process.published.status);
         assert!(shown == Some(status), "n{id} is {status:?}, and shows {shown:?}");
