@@ -1,7 +1,8 @@
 //! Clusters that follow etcd or another Raft-KV, relay their clients to it, and take over from it.
-//! All of them require mutual TLS, and have users.
+//! Most of them require mutual TLS, and have users.
 
 mod commands;
+mod etcd_releases;
 mod from_etcd;
 mod promotion_checks;
 mod relay;

@@ -592,7 +592,9 @@ pub const FOLLOW_PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 pub const FOLLOW_RESPONSE_INTERVAL: Duration = Duration::from_millis(200);
 /// Time for which a relay uses the rights that it has read for a certificate's user.
 pub const RELAYED_RIGHTS_TIME: Duration = Duration::from_secs(1);
-/// Time for such a read, if the relay serves the call itself.
+/// Time between two logins without a name, which show that etcd 3.4 still has authentication.
+pub const SOURCE_LOGIN_PROBE_INTERVAL: Duration = Duration::from_secs(10);
+/// Time for a read of rights, if the relay serves the call itself.
 pub const GUARD_RIGHTS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without the source after which a relay serves logins itself. A change of members takes less.
 pub const SOURCE_LOST_TIME: Duration = Duration::from_secs(3);

@@ -9,6 +9,7 @@ use splitmix64::SplitMix64;
 use store::{Command, Outcome, Revision};
 use tokio::task::LocalSet;
 
+use super::etcd_releases::programs;
 use super::relay::check_rights;
 use super::site::{RELAY, Site, assert_delivers, put};
 use crate::support::archive::{assert_prints, run, stdout};
@@ -143,9 +144,8 @@ fn clients_move_from_etcd_without_a_failed_request() {
 #[test]
 #[ignore = "needs Go, and the output of tests/old-etcd/install in RAFT_KV_OLD_ETCD"]
 fn clients_move_from_current_and_old_etcd_in_spite_of_kills() {
-    let old = std::env::var("RAFT_KV_OLD_ETCD").expect("RAFT_KV_OLD_ETCD is set");
     let mut random = SplitMix64::new(seed("following"));
-    for program in old.lines().map(Path::new).chain([peer::program()]) {
+    for program in &programs() {
         print_note(program.display());
         block_on(check_rights(Kind::Etcd, Some(program)));
         move_from(Some(program), Victims::None, random.next());

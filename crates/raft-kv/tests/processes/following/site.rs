@@ -39,12 +39,25 @@ impl Site {
         Site { cluster, certificates }
     }
 
-    /// Starts a cluster, and gives it users.
-    pub async fn source(kind: Kind, size: usize, program: Option<&Path>) -> Site {
+    /// Starts a cluster without users.
+    pub async fn open(kind: Kind, size: usize, program: Option<&Path>) -> Site {
         let mut site = Site::new(kind, size);
         site.cluster.members.iter_mut().for_each(|it| it.program = program.map(Path::to_owned));
         site.start();
-        let root = site.client("root");
+        until("it serves", async || site.client("root").get("key").await.is_ok()).await;
+        site
+    }
+
+    /// Starts a cluster, and gives it users.
+    pub async fn source(kind: Kind, size: usize, program: Option<&Path>) -> Site {
+        let site = Site::open(kind, size, program).await;
+        site.enable_users().await;
+        site
+    }
+
+    /// Adds root, alice and bob, and enables authentication.
+    pub async fn enable_users(&self) {
+        let root = self.client("root");
         until("it supports users", async || root.role_add("team").await.is_ok()).await;
         let perm_type = PermissionType::Readwrite.into();
         let permission = Permission { perm_type, key: "key".into(), range_end: "lp".into() };
@@ -54,7 +67,6 @@ impl Site {
             root.user_grant_role(name, role).await.unwrap();
         }
         root.auth_enable().await.unwrap();
-        site
     }
 
     /// Lays out a cluster that follows this one; starts no member.

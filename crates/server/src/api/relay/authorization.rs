@@ -5,7 +5,7 @@ use crate::api::kv::steps;
 use crate::api::row::Rule;
 use crate::base::limits::{GUARD_RIGHTS_TIMEOUT, TXN_STEPS_DECODED_MAX};
 use crate::node::shared::Shared;
-use crate::node::source::{allow_lease_keys, lease_ids};
+use crate::node::source::{Authentication, Freshness, allow_lease_keys, lease_ids};
 use crate::rpc::call::{Method, decode, status};
 use bytes::Bytes;
 use prost::Message;
@@ -46,7 +46,13 @@ pub(in crate::api) fn guard(
 async fn rights_of(service: &Shared, actor: &Actor) -> Result<Option<Arc<Auth>>, Status> {
     let Some(source) = service.link.responding() else { return Ok(None) };
     let name = if let Actor::User { name, .. } = actor { name } else { &ROOT.into() };
-    let read = service.source_rights.of(name, &source.connection);
+    let read = async {
+        let (rights, freshness) = (&service.source_rights, Freshness::Cached);
+        if rights.authentication(&source, freshness).await? != Authentication::Enabled {
+            return Ok(None);
+        }
+        rights.of(name, &source.connection, freshness).await.map(Some)
+    };
     let rights = tokio::time::timeout(GUARD_RIGHTS_TIMEOUT, read).await;
     rights.unwrap_or_else(|_| Err(status::silent_source()))
 }

@@ -1,17 +1,20 @@
 //! The credentials with which a client's call is relayed.
 //!
 //! The source gives a call without a token the rights of the relay's certificate. So such a call gets
-//! an invalid token, unless the client's own certificate names a user who may make it.
+//! an invalid token, unless the client's own certificate names a user who may make it, or the
+//! source has no authentication and refuses all tokens.
 
+use super::Target;
 use super::authorization::authorized;
 use crate::base::limits::TOKEN_BYTES_MAX;
 use crate::node::shared::Shared;
-use crate::node::source::{Credentials, INVALID_TOKEN};
+use crate::node::source::{Authentication, Credentials, Freshness, INVALID_TOKEN};
 use crate::rpc::auth::TOKEN_SEPARATOR;
 use crate::rpc::call::{self, Caller, status};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue};
 use replica::{Auth, AuthRefusal};
+use std::mem::discriminant;
 use std::sync::Arc;
 use tonic::Status;
 
@@ -25,8 +28,18 @@ pub(super) struct Client {
 /// The way in which one client's calls are sent.
 pub(super) struct Relayed {
     pub(super) sent: Credentials,
-    /// The user for whom they are sent as root, and its rights.
-    rights: Option<(Bytes, Arc<Auth>)>,
+    authority: Authority,
+}
+
+/// The party that authorizes a client's calls.
+enum Authority {
+    /// The source, by the token that is sent.
+    Source,
+    /// The relay, with the rights of this user. It sends the calls as root.
+    Relay(Bytes, Arc<Auth>),
+    /// Neither, because the source has no authentication. The calls are sent without a token, so
+    /// they would get the rights of the relay's certificate if authentication were enabled.
+    None,
 }
 
 impl Client {
@@ -50,14 +63,15 @@ impl Client {
         HeaderMap::from_iter(self.requires_leader.then_some(header))
     }
 
-    /// Decides how a call of this method is sent.
+    /// Decides how a call of this RPC is sent.
     pub(super) async fn credentials(
         &self,
         service: &Shared,
-        method: &str,
+        target: Target,
     ) -> Result<Relayed, Status> {
-        let as_token = |token| Ok(Relayed { sent: Credentials::Token(token), rights: None });
-        if method == "Authenticate" {
+        let as_token =
+            |token| Ok(Relayed { sent: Credentials::Token(token), authority: Authority::Source });
+        if target.rpc.name == "Authenticate" {
             return as_token(None);
         }
         if let Some(token) = &self.token {
@@ -69,30 +83,38 @@ impl Client {
         let has_certificate = service.config.follow.has_certificate();
         let name =
             self.connection.common_name.clone().filter(|_| service.config.auth.uses_certificates);
-        if let Some(name) = name.filter(|name| !name.is_empty())
-            && let Some(auth) = service
-                .source_rights
-                .of(&name, &service.link.source(service).await?.connection)
-                .await?
-        {
-            return Ok(Relayed { sent: Credentials::Root, rights: Some((name, auth)) });
+        let name = name.filter(|name| !name.is_empty());
+        if name.is_none() && !has_certificate {
+            return as_token(None);
         }
-        as_token(has_certificate.then_some(INVALID_TOKEN))
+        // With cached rights, a client that has just lost them could grant them to itself again.
+        let freshness = if target.changes_users() { Freshness::Current } else { Freshness::Cached };
+        let (source, rights) = (service.link.source(service).await?, &service.source_rights);
+        match (rights.authentication(&source, freshness).await?, name) {
+            (Authentication::Enabled, Some(name)) => {
+                let auth = rights.of(&name, &source.connection, freshness).await?;
+                Ok(Relayed { sent: Credentials::Root, authority: Authority::Relay(name, auth) })
+            }
+            (Authentication::DisabledRefusingTokens, _) => {
+                Ok(Relayed { sent: Credentials::Token(None), authority: Authority::None })
+            }
+            _ => as_token(has_certificate.then_some(INVALID_TOKEN)),
+        }
     }
 }
 
 impl Relayed {
     /// Returns whether a stream that was opened with `first` may carry these calls.
     pub(super) fn is_sent_like(&self, first: &Relayed) -> bool {
-        match (&self.rights, &first.rights) {
-            (Some((_, now)), Some((_, then))) => Arc::ptr_eq(now, then),
-            (now, then) => now.is_some() == then.is_some(),
+        match (&self.authority, &first.authority) {
+            (Authority::Relay(_, now), Authority::Relay(_, then)) => Arc::ptr_eq(now, then),
+            (now, then) => discriminant(now) == discriminant(then),
         }
     }
 
-    /// Returns whether the relay itself decides about the calls, and sends them with its own login.
+    /// Returns whether the calls are sent with the relay's own login or certificate.
     pub(super) fn is_as_root(&self) -> bool {
-        self.rights.is_some()
+        !matches!(self.authority, Authority::Source)
     }
 
     /// Returns the error that the client would have got from the source.
@@ -113,11 +135,11 @@ impl Relayed {
         method: &str,
         request: Bytes,
     ) -> Result<Bytes, Status> {
-        match &self.rights {
-            Some((name, auth)) => {
+        match &self.authority {
+            Authority::Relay(name, auth) => {
                 Box::pin(authorized(service, (name, auth), method, request)).await
             }
-            None => Ok(request),
+            Authority::Source | Authority::None => Ok(request),
         }
     }
 }

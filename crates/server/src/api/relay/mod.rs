@@ -62,6 +62,10 @@ impl Target {
     fn path(self) -> String {
         format!("/{}/{}", self.service, self.rpc.name)
     }
+
+    fn changes_users(self) -> bool {
+        self.service == "etcdserverpb.Auth" && !AUTH_READS.contains(&self.rpc.name)
+    }
 }
 
 fn host(service: &Shared, lasts: bool) -> FollowHost<'_> {
@@ -121,11 +125,10 @@ async fn relay_unary(
     message: &Bytes,
 ) -> Result<Option<Response>, Status> {
     let (service, host, path, name) = (host.service, &host, &target.path(), target.rpc.name);
-    let changes_users = target.service == "etcdserverpb.Auth" && !AUTH_READS.contains(&name);
     let send = || async move {
         // From before the source checks the password.
         let cluster = Arc::clone(&service.published.load().cluster);
-        let credentials = client.credentials(service, name).await?;
+        let credentials = client.credentials(service, target).await?;
         let sent = credentials.authorized(service, name, message.clone()).await?;
         let sizes = usage::note_request(service, name, &sent);
         let source = service.link.for_relay(host).await?;
@@ -139,12 +142,15 @@ async fn relay_unary(
         }
         let mut response = responses.bytes().await?.fields;
         responses.end().await?;
+        if ["AuthEnable", "AuthDisable"].contains(&name) {
+            service.source_rights.forget_authentication().await;
+        }
         if name == "Authenticate" && cluster.auth.is_enabled() {
             response = with_own_token(service, &cluster.auth, message.clone(), response)?;
         }
         Ok(Response::Whole(response))
     };
-    follow::relay(host, changes_users, send).await
+    follow::relay(host, target.changes_users(), send).await
 }
 
 /// Adds a token of this cluster to the source's. It identifies the client for the calls that are not

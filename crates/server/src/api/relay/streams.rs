@@ -93,7 +93,7 @@ pub(super) async fn until_local(service: &Shared) {
 impl Stream<'_> {
     async fn run(self, requests: Requests, mut responses: Responses) -> Result<(), Status> {
         let (service, name) = (self.service, self.target.rpc.name);
-        let credentials = self.client.credentials(service, name).await?;
+        let credentials = self.client.credentials(service, self.target).await?;
         let (mut upstream, received) = self
             .source
             .start(&self.target.path(), &credentials.sent, self.client.headers())
@@ -197,7 +197,7 @@ impl Stream<'_> {
 
     /// Fails if the client's rights are no longer those with which the stream was opened.
     async fn check_rights(&self, first: &Relayed) -> Result<(), Status> {
-        let current = self.client.credentials(self.service, self.target.rpc.name).await?;
+        let current = self.client.credentials(self.service, self.target).await?;
         if current.is_sent_like(first) { Ok(()) } else { Err(outdated()) }
     }
 

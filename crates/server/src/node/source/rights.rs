@@ -1,61 +1,107 @@
 //! The rights that the source gives a user. This cluster's copy may be minutes old.
 
-use super::{Credentials, SourceConnection};
+use super::SourceConnection;
+use super::authentication::{Authentication, read_authentication};
 use crate::base::limits::{RELAYED_RIGHTS_MAX, RELAYED_RIGHTS_TIME};
 use crate::rpc::call::{decode, status};
 use bytes::Bytes;
-use follow::Connection as _;
-use http::{HeaderMap, HeaderValue};
+use follow::{Connection as _, Source};
 use prost::Message;
 use proto::{authpb, etcdserverpb as pb};
 use replica::{Auth, AuthRefusal, EtcdAuth, ROOT};
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tonic::Status;
 
-/// A token that no source accepts, and that it ignores while it has no authentication.
-pub const INVALID_TOKEN: HeaderValue = HeaderValue::from_static("none");
-
-/// The source's users, as far as they concern one of them; `None` while they do not apply.
-type Rights = Option<Arc<Auth>>;
-
 /// The last read of a user's rights, with its beginning. Held during the next one.
-type LastRead = Arc<tokio::sync::Mutex<Option<(Instant, Rights)>>>;
+type LastRead = Arc<tokio::sync::Mutex<Option<(Instant, Arc<Auth>)>>>;
 
-/// The rights of the users that have called lately. Locked for a look-up or an insertion.
+/// The cached results of reads about the source's users. Concurrent calls share one read, because
+/// etcd commits entries for it.
 #[derive(Default)]
-pub struct SourceRights(Mutex<HashMap<Bytes, LastRead>>);
+pub struct SourceRights {
+    /// The rights of the users that have called lately. Locked for a look-up or an insertion.
+    users: Mutex<HashMap<Bytes, LastRead>>,
+    /// The beginning of the last read, its result and the time to cache it. Held during the next one.
+    authentication: tokio::sync::Mutex<Option<(Instant, Authentication, Duration)>>,
+}
+
+/// The reads whose results a caller accepts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Freshness {
+    /// Any read whose result is still cached.
+    Cached,
+    /// Only a read that began after the call.
+    Current,
+}
+
+impl Freshness {
+    /// Returns the age that a read may have at the call, if its result is cached for `time`.
+    fn age_max(self, time: Duration) -> Duration {
+        if self == Freshness::Cached { time } else { Duration::ZERO }
+    }
+}
 
 impl SourceRights {
-    /// Returns the rights of a user. While they stay the same, so does their address. Concurrent calls
-    /// share one read, for which etcd commits entries.
+    /// Returns the state of the source's authentication.
     ///
     /// # Errors
     /// When the source does not respond.
-    pub async fn of(&self, name: &Bytes, source: &SourceConnection) -> Result<Rights, Status> {
+    pub async fn authentication(
+        &self,
+        source: &Source<SourceConnection>,
+        freshness: Freshness,
+    ) -> Result<Authentication, Status> {
+        let (arrived, mut last) = (Instant::now(), self.authentication.lock().await);
+        if let Some((began, state, time)) = *last
+            && arrived < began + freshness.age_max(time)
+        {
+            return Ok(state);
+        }
+        let began = Instant::now();
+        // Boxed, so that an idle stream does not carry the state of this future.
+        let (state, time) = Box::pin(read_authentication(source)).await.map_err(retryable)?;
+        Ok(last.insert((began, state, time)).1)
+    }
+
+    /// Discards the cached state of authentication, which a relayed call may have changed.
+    pub async fn forget_authentication(&self) {
+        *self.authentication.lock().await = None;
+    }
+
+    /// Returns the source's users, as far as they concern one of them. While the user's rights stay
+    /// the same, so does their address. They apply only while authentication is enabled.
+    ///
+    /// # Errors
+    /// When the source does not respond.
+    pub async fn of(
+        &self,
+        name: &Bytes,
+        source: &SourceConnection,
+        freshness: Freshness,
+    ) -> Result<Arc<Auth>, Status> {
         let (arrived, last) = (Instant::now(), self.last_read(name));
         let mut last = last.lock().await;
         let old = match &*last {
-            Some((began, rights)) if arrived < *began + RELAYED_RIGHTS_TIME => {
-                return Ok(rights.clone());
+            Some((began, rights)) if arrived < *began + freshness.age_max(RELAYED_RIGHTS_TIME) => {
+                return Ok(Arc::clone(rights));
             }
-            old => old.as_ref().and_then(|(_, rights)| rights.clone()),
+            old => old.as_ref().map(|(_, rights)| Arc::clone(rights)),
         };
         let (began, new) = (Instant::now(), read_rights(name, source).await.map_err(retryable)?);
-        let rights = new.map(|new| {
-            old.filter(|old| old.to_etcd() == new.to_etcd()).unwrap_or_else(|| Arc::new(new))
-        });
-        Ok(last.insert((began, rights)).1.clone())
+        let rights =
+            old.filter(|old| old.to_etcd() == new.to_etcd()).unwrap_or_else(|| Arc::new(new));
+        Ok(Arc::clone(&last.insert((began, rights)).1))
     }
 
     fn last_read(&self, name: &Bytes) -> LastRead {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.users.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() >= RELAYED_RIGHTS_MAX && !all.contains_key(name) {
             // Calls in flight and open streams keep theirs.
             all.retain(|_, last| {
                 Arc::get_mut(last).is_none_or(
-                    |last| matches!(last.get_mut(), Some((_, Some(it))) if Arc::strong_count(it) > 1),
+                    |last| matches!(last.get_mut(), Some((_, it)) if Arc::strong_count(it) > 1),
                 )
             });
         }
@@ -102,30 +148,13 @@ pub async fn allow_lease_keys(
     Ok(())
 }
 
-async fn read_rights(name: &Bytes, source: &SourceConnection) -> Result<Option<Auth>, Status> {
+async fn read_rights(name: &Bytes, source: &SourceConnection) -> Result<Auth, Status> {
     async fn call<A: Message + Default>(
         source: &SourceConnection,
         path: &'static str,
         request: impl Message,
     ) -> Result<A, Status> {
         decode(source.call(path, request.encode_to_vec().into()).await?)
-    }
-    let probe = pb::RangeRequest {
-        key: "\0".into(),
-        serializable: true,
-        count_only: true,
-        ..Default::default()
-    };
-    let (probe, nobody) = (probe.encode_to_vec(), Credentials::Token(Some(INVALID_TOKEN)));
-    match source
-        .request(("/etcdserverpb.KV/Range", HeaderMap::new()), &nobody, (&probe, false))
-        .await
-    {
-        Ok(mut responses) => {
-            return responses.bytes().await.map(drop).and(responses.end().await).map(|()| None);
-        }
-        Err(status) if status::is_denial(&status) => {}
-        Err(status) => return Err(status),
     }
     let request = pb::AuthUserGetRequest { name: String::from_utf8_lossy(name).into_owned() };
     let roles = match call::<pb::AuthUserGetResponse>(source, "/etcdserverpb.Auth/UserGet", request)
@@ -145,5 +174,5 @@ async fn read_rights(name: &Bytes, source: &SourceConnection) -> Result<Option<A
             call(source, "/etcdserverpb.Auth/RoleGet", request).await?;
         auth.roles.push(authpb::Role { name: role.into(), key_permission: found.perm });
     }
-    Auth::from_etcd(auth).map(Some).map_err(|_| status::denied(AuthRefusal::Denied))
+    Auth::from_etcd(auth).map_err(|_| status::denied(AuthRefusal::Denied))
 }

@@ -1,0 +1,55 @@
+//! A relay in front of each supported release of etcd.
+
+use std::path::{Path, PathBuf};
+
+use raft_kv_client::{Code, Lock, Watch};
+
+use super::site::{RELAY, Site, assert_delivers, put};
+use crate::support::cluster::Kind;
+use crate::support::store::until;
+use crate::support::{block_on, peer, print_note};
+
+/// Returns the programs of etcd 3.4 to 3.7.
+pub fn programs() -> Vec<PathBuf> {
+    let old = std::env::var("RAFT_KV_OLD_ETCD").expect("RAFT_KV_OLD_ETCD is set");
+    old.lines().map(PathBuf::from).chain([peer::program().to_owned()]).collect()
+}
+
+fn with_each_release(check: impl AsyncFn(Option<&Path>)) {
+    for program in programs() {
+        print_note(program.display());
+        block_on(check(Some(&program)));
+    }
+}
+
+/// Uses mutual TLS without users, as kubeadm does, and then enables and disables authentication.
+async fn check_without_users(program: Option<&Path>) {
+    let etcd = Site::open(Kind::Etcd, 1, program).await;
+    let own = etcd.start_follower(1, RELAY).await;
+    let (alice, root) = (own.client("alice"), etcd.client("root"));
+    let mut watch = alice.watch(Watch::key("closed")).await.unwrap();
+    let revision = put(&alice, "closed", "1").await;
+    assert_delivers(&mut watch, revision..=revision).await;
+    alice.lock(Lock::new("lock")).await.unwrap().unlock().await.unwrap();
+    own.succeeds("follow promote --dry-run").await;
+
+    etcd.enable_users().await;
+    assert!(alice.user_grant_role("alice", "root").await.is_err());
+    until("alice has only her own rights", async || {
+        alice.get("closed").await.is_err_and(|it| it.code() == Code::PermissionDenied)
+    })
+    .await;
+    put(&root, "closed", "hidden").await;
+    assert!(watch.changes().await.is_err());
+
+    own.client("root").auth_disable().await.unwrap();
+    put(&alice, "closed", "2").await;
+    own.succeeds("follow promote --yes").await;
+    assert_eq!(alice.get_text("closed").await.unwrap().unwrap(), "2");
+}
+
+#[test]
+#[ignore = "needs Go, and the output of tests/old-etcd/install in RAFT_KV_OLD_ETCD"]
+fn relay_serves_current_and_old_etcd_without_users() {
+    with_each_release(check_without_users);
+}
