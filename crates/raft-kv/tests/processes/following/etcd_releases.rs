@@ -2,9 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use proto::etcdserverpb as pb;
 use raft_kv_client::{Code, Lock, Watch};
 
-use super::site::{RELAY, Site, assert_delivers, put};
+use super::site::{PASSWORD, RELAY, Site, assert_delivers, put};
 use crate::support::cluster::Kind;
 use crate::support::store::until;
 use crate::support::{block_on, peer, print_note};
@@ -52,4 +53,45 @@ async fn check_without_users(program: Option<&Path>) {
 #[ignore = "needs Go, and the output of tests/old-etcd/install in RAFT_KV_OLD_ETCD"]
 fn relay_serves_current_and_old_etcd_without_users() {
     with_each_release(check_without_users);
+}
+
+/// Has bob administer users behind an alarm that the relay does not expect, like the late fence of an
+/// undone cutover, and then throughout a promotion.
+async fn check_fence(program: Option<&Path>) {
+    let etcd = Site::source(Kind::Etcd, 1, program).await;
+    let own = etcd.start_follower(1, RELAY).await;
+    let connection = &own.connections("alice")[0];
+    let bob = connection.with_token(&connection.login("bob", PASSWORD).await.unwrap());
+    let grant = pb::AuthUserGrantRoleRequest { user: "bob".into(), role: "root".into() };
+    let become_root = async || bob.typed::<()>("/etcdserverpb.Auth/UserGrantRole", &grant).await;
+    let list_users = async || bob.typed::<()>("/etcdserverpb.Auth/UserList", &()).await;
+
+    let (root, alarm) = (&etcd.connections("root")[0], pb::AlarmType::Corrupt.into());
+    let set_fence = async |action: pb::alarm_request::AlarmAction| {
+        let request = pb::AlarmRequest { action: action.into(), member_id: 0, alarm };
+        root.typed::<()>("/etcdserverpb.Maintenance/Alarm", &request).await.unwrap();
+    };
+    set_fence(pb::alarm_request::AlarmAction::Activate).await;
+    let (listed, ()) = tokio::join!(list_users(), async {
+        for _ in 0..10 {
+            assert_eq!(become_root().await.unwrap_err().code(), Code::PermissionDenied);
+        }
+        set_fence(pb::alarm_request::AlarmAction::Deactivate).await;
+    });
+    assert_eq!(listed.unwrap_err().code(), Code::PermissionDenied);
+
+    tokio::select! {
+        _ = own.succeeds("follow promote --yes") => {}
+        () = async { while become_root().await.is_err() {} } => panic!("bob has become root"),
+        () = async { while list_users().await.is_err() {} } => panic!("bob has listed the users"),
+    }
+    for site in [&own, &etcd] {
+        assert_eq!(site.client("root").user_get("bob").await.unwrap().roles, ["team"]);
+    }
+}
+
+#[test]
+#[ignore = "needs Go, and the output of tests/old-etcd/install in RAFT_KV_OLD_ETCD"]
+fn fence_of_current_and_old_etcd_gives_relayed_clients_no_rights() {
+    with_each_release(check_fence);
 }

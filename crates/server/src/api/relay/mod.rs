@@ -4,6 +4,7 @@ mod authorization;
 mod credentials;
 mod streams;
 mod usage;
+mod users;
 mod watches;
 
 pub(super) use authorization::{authorize_at_source, guard};
@@ -21,7 +22,7 @@ use crate::rpc::call::{
     Call, Caller, LongMessage, Method, Origin, Responses, Stage, decode, status,
 };
 use bytes::Bytes;
-use credentials::Client;
+use credentials::{Client, Relayed};
 use prost::Message as _;
 use proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use std::sync::Arc;
@@ -124,24 +125,18 @@ async fn relay_unary(
     client: &Client,
     message: &Bytes,
 ) -> Result<Option<Response>, Status> {
-    let (service, host, path, name) = (host.service, &host, &target.path(), target.rpc.name);
+    let (service, host, name) = (host.service, &host, target.rpc.name);
     let send = || async move {
         // From before the source checks the password.
         let cluster = Arc::clone(&service.published.load().cluster);
         let credentials = client.credentials(service, target).await?;
         let sent = credentials.authorized(service, name, message.clone()).await?;
-        let sizes = usage::note_request(service, name, &sent);
-        let source = service.link.for_relay(host).await?;
-        let call = (&path[..], client.headers());
-        let request = source.request(call, &credentials.sent, (&sent, false));
-        let mut responses = request.await.map_err(|status| credentials.explained(status))?;
-        let len = responses.begin().await?.ok_or_else(status::dropped)?;
-        usage::note_accepted(service, sizes).await;
-        if len > responses.piece_bytes {
-            return Ok(Response::Long(len, responses, source));
-        }
-        let mut response = responses.bytes().await?.fields;
-        responses.end().await?;
+        let call = call_source(host, (target, client), &credentials, &sent);
+        let response = users::guarded(service, target, &credentials, call).await;
+        let mut response = match response.map_err(|status| credentials.explained(status))? {
+            Response::Whole(response) => response,
+            long @ Response::Long(..) => return Ok(long),
+        };
         if ["AuthEnable", "AuthDisable"].contains(&name) {
             service.source_rights.forget_authentication().await;
         }
@@ -151,6 +146,26 @@ async fn relay_unary(
         Ok(Response::Whole(response))
     };
     follow::relay(host, target.changes_users(), send).await
+}
+
+/// Sends a request, and waits for the beginning of its response.
+async fn call_source(
+    host: &FollowHost<'_>,
+    (target, client): (Target, &Client),
+    credentials: &Relayed,
+    request: &Bytes,
+) -> Result<Response, Status> {
+    let sizes = usage::note_request(host.service, target.rpc.name, request);
+    let source = host.service.link.for_relay(host).await?;
+    let call = (&target.path()[..], client.headers());
+    let mut responses = source.request(call, &credentials.sent, (request, false)).await?;
+    let len = responses.begin().await?.ok_or_else(status::dropped)?;
+    usage::note_accepted(host.service, sizes).await;
+    if len > responses.piece_bytes {
+        return Ok(Response::Long(len, responses, source));
+    }
+    let response = responses.bytes().await?.fields;
+    responses.end().await.map(|()| Response::Whole(response))
 }
 
 /// Adds a token of this cluster to the source's. It identifies the client for the calls that are not

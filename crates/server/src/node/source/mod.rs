@@ -14,4 +14,4 @@ pub use host::FollowHost;
 pub use link::Link;
 pub use relayed::RelayedLately;
 pub use responses::SourceResponses;
-pub use rights::{Freshness, SourceRights, allow_lease_keys, lease_ids};
+pub use rights::{Freshness, SourceRights, allow_lease_keys, lease_ids, require_root};

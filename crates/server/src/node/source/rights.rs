@@ -1,11 +1,12 @@
 //! The rights that the source gives a user. This cluster's copy may be minutes old.
 
-use super::SourceConnection;
 use super::authentication::{Authentication, read_authentication};
+use super::{Credentials, SourceConnection};
 use crate::base::limits::{RELAYED_RIGHTS_MAX, RELAYED_RIGHTS_TIME};
 use crate::rpc::call::{decode, status};
 use bytes::Bytes;
 use follow::{Connection as _, Source};
+use http::HeaderMap;
 use prost::Message;
 use proto::{authpb, etcdserverpb as pb};
 use replica::{Auth, AuthRefusal, EtcdAuth, ROOT};
@@ -112,6 +113,33 @@ impl SourceRights {
 /// The relay's own calls require a leader. etcd's client would end its watches at that error.
 fn retryable(status: Status) -> Status {
     if status.message() == status::no_leader().message() { status::silent_source() } else { status }
+}
+
+/// Asks the source whether a call with these credentials may administer it. HashKV needs that right,
+/// also behind a fence, and for a future revision it fails before any work.
+///
+/// # Errors
+/// The source's denial, or that it does not respond.
+pub async fn require_root(
+    source: &Source<SourceConnection>,
+    credentials: &Credentials,
+) -> Result<(), Status> {
+    // The member decides with its own state, which this read makes current.
+    source.revision().await.map_err(|_| status::silent_source())?;
+    let call = ("/etcdserverpb.Maintenance/HashKV", HeaderMap::new());
+    let request = pb::HashKvRequest { revision: i64::MAX }.encode_to_vec();
+    let Err(status) = source.connection.request(call, credentials, (&request, false)).await else {
+        return Ok(());
+    };
+    // Older releases of etcd pass the errors of their auth store on unconverted.
+    Err(match status.message() {
+        text if text.ends_with("is a future revision") => return Ok(()),
+        "auth: permission denied" => status::denied(AuthRefusal::Denied),
+        "auth: user name is empty" => status::denied(AuthRefusal::UserEmpty),
+        "auth: user not found" => status::denied(AuthRefusal::UserNotFound),
+        "auth: invalid auth token" => status::invalid_token(),
+        _ => status,
+    })
 }
 
 /// Lists the leases of the source.
