@@ -4,6 +4,7 @@
 mod commands;
 mod etcd_releases;
 mod from_etcd;
+mod logins;
 mod promotion_checks;
 mod relay;
 mod site;

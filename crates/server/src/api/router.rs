@@ -137,7 +137,7 @@ fn route_while_following(
     let relays = service.relays(&state);
     if relays && (matches!(scope, Data | Source) || scope == Login && !service.link.is_lost()) {
         // The source decides about the call. The user counts for its rates, its shares and the audit log
-        // here. The source's half of a token may outlive this cluster's, so only a refusal renews that.
+        // here. The source's half of a joined token may outlive this cluster's, which a refusal renews.
         let has_own_token = caller.token().is_some_and(|it| it.contains(&TOKEN_SEPARATOR));
         let is_checked = has_own_token && matches!(rpc.rule, Rule::User | Rule::Admin);
         let rule = if is_checked { Rule::User } else { Rule::EachRequest };
@@ -162,6 +162,9 @@ fn route_while_following(
         true => relay::guard(rpc.rule, reads_store, rpc.method()),
         false => rpc.method(),
     };
+    if relays {
+        return Ok(relay::admit(service, caller, (rpc.rule, reads_store), method));
+    }
     Ok(service.guard(caller, rpc.rule, method))
 }
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use proto::etcdserverpb as pb;
 use raft_kv_client::{Code, Lock, Watch};
 
+use super::logins::check_tokens;
 use super::site::{PASSWORD, RELAY, Site, assert_delivers, put};
 use crate::support::cluster::Kind;
 use crate::support::store::until;
@@ -94,4 +95,13 @@ async fn check_fence(program: Option<&Path>) {
 #[ignore = "needs Go, and the output of tests/old-etcd/install in RAFT_KV_OLD_ETCD"]
 fn fence_of_current_and_old_etcd_gives_relayed_clients_no_rights() {
     with_each_release(check_fence);
+}
+
+#[test]
+#[ignore = "needs Go, and the output of tests/old-etcd/install in RAFT_KV_OLD_ETCD"]
+fn tokens_work_at_a_relay_and_at_current_and_old_etcd() {
+    with_each_release(async |program| {
+        let etcd = Site::source(Kind::Etcd, 1, program).await;
+        check_tokens(&etcd, &etcd.start_follower(1, RELAY).await).await;
+    });
 }

@@ -71,14 +71,11 @@ impl Client {
     ) -> Result<Relayed, Status> {
         let as_token =
             |token| Ok(Relayed { sent: Credentials::Token(token), authority: Authority::Source });
-        if target.rpc.name == "Authenticate" {
+        if target.is_login() {
             return as_token(None);
         }
         if let Some(token) = &self.token {
-            let theirs = token.as_bytes().split(|byte| *byte == TOKEN_SEPARATOR).next();
-            let theirs =
-                theirs.filter(|it| !it.is_empty()).and_then(|it| HeaderValue::from_bytes(it).ok());
-            return as_token(Some(theirs.unwrap_or(INVALID_TOKEN)));
+            return as_token(Some(source_token(token.as_bytes())));
         }
         let has_certificate = service.config.follow.has_certificate();
         let name =
@@ -142,4 +139,11 @@ impl Relayed {
             Authority::Source | Authority::None => Ok(request),
         }
     }
+}
+
+/// Returns the token for the source. A relay of release 0.2.0 has joined it with one of this cluster.
+pub(super) fn source_token(token: &[u8]) -> HeaderValue {
+    let first = token.split(|byte| *byte == TOKEN_SEPARATOR).next();
+    let first = first.filter(|it| (1..=TOKEN_BYTES_MAX).contains(&it.len()));
+    first.and_then(|it| HeaderValue::from_bytes(it).ok()).unwrap_or(INVALID_TOKEN)
 }

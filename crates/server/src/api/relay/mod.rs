@@ -2,12 +2,14 @@
 
 mod authorization;
 mod credentials;
+mod logins;
 mod streams;
 mod usage;
 mod users;
 mod watches;
 
 pub(super) use authorization::{authorize_at_source, guard};
+pub(super) use logins::admit;
 
 use super::router;
 use super::row::Rpc;
@@ -17,14 +19,9 @@ use crate::net::connections::charge::Charge;
 use crate::net::connections::shares::Resource;
 use crate::node::shared::{Needs, Shared};
 use crate::node::source::{FollowHost, SourceConnection, SourceResponses, unread_bytes};
-use crate::rpc::auth::TOKEN_SEPARATOR;
-use crate::rpc::call::{
-    Call, Caller, LongMessage, Method, Origin, Responses, Stage, decode, status,
-};
+use crate::rpc::call::{Call, Caller, LongMessage, Method, Origin, Responses, Stage, status};
 use bytes::Bytes;
 use credentials::{Client, Relayed};
-use prost::Message as _;
-use proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use std::sync::Arc;
 use tonic::Status;
 
@@ -62,6 +59,10 @@ impl Target {
 
     fn path(self) -> String {
         format!("/{}/{}", self.service, self.rpc.name)
+    }
+
+    fn is_login(self) -> bool {
+        self.rpc.name == "Authenticate"
     }
 
     fn changes_users(self) -> bool {
@@ -127,23 +128,17 @@ async fn relay_unary(
 ) -> Result<Option<Response>, Status> {
     let (service, host, name) = (host.service, &host, target.rpc.name);
     let send = || async move {
-        // From before the source checks the password.
-        let cluster = Arc::clone(&service.published.load().cluster);
         let credentials = client.credentials(service, target).await?;
         let sent = credentials.authorized(service, name, message.clone()).await?;
         let call = call_source(host, (target, client), &credentials, &sent);
+        if target.is_login() {
+            return logins::log_in(service, message.clone(), call).await;
+        }
         let response = users::guarded(service, target, &credentials, call).await;
-        let mut response = match response.map_err(|status| credentials.explained(status))? {
-            Response::Whole(response) => response,
-            long @ Response::Long(..) => return Ok(long),
-        };
-        if ["AuthEnable", "AuthDisable"].contains(&name) {
+        if response.is_ok() && ["AuthEnable", "AuthDisable"].contains(&name) {
             service.source_rights.forget_authentication().await;
         }
-        if name == "Authenticate" && cluster.auth.is_enabled() {
-            response = with_own_token(service, &cluster.auth, message.clone(), response)?;
-        }
-        Ok(Response::Whole(response))
+        response.map_err(|status| credentials.explained(status))
     };
     follow::relay(host, target.changes_users(), send).await
 }
@@ -166,24 +161,6 @@ async fn call_source(
     }
     let response = responses.bytes().await?.fields;
     responses.end().await.map(|()| Response::Whole(response))
-}
-
-/// Adds a token of this cluster to the source's. It identifies the client for the calls that are not
-/// relayed, and after the promotion.
-fn with_own_token(
-    service: &Shared,
-    auth: &replica::Auth,
-    request: Bytes,
-    response: Bytes,
-) -> Result<Bytes, Status> {
-    let (AuthenticateRequest { name, .. }, mut response): (_, AuthenticateResponse) =
-        (decode(request)?, decode(response)?);
-    if auth.user(name.as_bytes()).is_some()
-        && let Ok(own) = service.identifier.issue(&name, auth)
-    {
-        response.token = format!("{}{}{own}", response.token, char::from(TOKEN_SEPARATOR));
-    }
-    Ok(response.encode_to_vec().into())
 }
 
 /// Sends a response. `held` is the charge for the bytes that came from the source.

@@ -23,10 +23,7 @@ pub(super) async fn guarded<T>(
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
     // The relay has authorized the calls that it sends as root.
-    if target.service != "etcdserverpb.Auth"
-        || target.rpc.name == "Authenticate"
-        || matches!(credentials.sent, Credentials::Root)
-    {
+    if target.service != "etcdserverpb.Auth" || matches!(credentials.sent, Credentials::Root) {
         return call.await;
     }
     let source = service.link.source(service).await?;

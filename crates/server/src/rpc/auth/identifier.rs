@@ -12,11 +12,12 @@ use replica::{Actor, Auth, AuthRefusal, NAME_BYTES_MAX};
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tonic::Status;
 
-/// In the token of a relayed login, the byte between the source's token and this cluster's.
+/// In a token that a relay of release 0.2.0 has issued, the byte between the source's token and this
+/// cluster's.
 pub const TOKEN_SEPARATOR: u8 = b'~';
 
 /// A token whose signature was verified.
@@ -102,6 +103,16 @@ impl Identifier {
         }
     }
 
+    /// Makes this member accept another cluster's token like one that it issues now, for a user whose
+    /// password that cluster has checked. Other members do not learn of it.
+    pub fn adopt(&self, token: &[u8], name: &str, auth: &Auth) {
+        let (own, now) = (self.issue(name, auth).ok(), unix_millis());
+        let session = own.and_then(|own| self.verify(own.as_bytes(), auth, now));
+        if let Some(session) = session.filter(|_| (1..=TOKEN_BYTES_MAX).contains(&token.len())) {
+            self.remember(&Arc::new(Session { token: token.into(), ..session }), now);
+        }
+    }
+
     /// Returns the actor of a request. Credentials are ignored while authentication is disabled.
     ///
     /// # Errors
@@ -159,22 +170,30 @@ impl Identifier {
 
     /// Finds the session of a token, or verifies the token and starts one.
     fn session(&self, token: &[u8], auth: &Auth, now: u64) -> Option<Arc<Session>> {
-        let lock = || self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
         (token.len() <= TOKEN_BYTES_MAX).then_some(())?;
-        if let Some(known) = lock().by_token.get(token).filter(|it| self.has_current_keys(it)) {
+        if let Some(known) = self.lock().by_token.get(token).filter(|it| self.has_current_keys(it))
+        {
             return Some(Arc::clone(known));
         }
         let session = Arc::new(self.verify(token, auth, now).filter(|it| is_name(&it.name))?);
-        let Sessions { by_token, sweep_from } = &mut *lock();
+        self.remember(&session, now);
+        Some(session)
+    }
+
+    fn remember(&self, session: &Arc<Session>, now: u64) {
+        let Sessions { by_token, sweep_from } = &mut *self.lock();
         if now >= *sweep_from {
             by_token.retain(|_, session| now < session.ends.load(Ordering::Relaxed));
             *sweep_from = now + 10_000;
         }
         // Beyond the limit, only its connection remembers that a token was used.
         if by_token.len() < SESSIONS_MAX {
-            by_token.insert(token.into(), Arc::clone(&session));
+            by_token.insert(session.token.clone(), Arc::clone(session));
         }
-        Some(session)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Sessions> {
+        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn verify(&self, token: &[u8], auth: &Auth, now: u64) -> Option<Session> {

@@ -1,0 +1,99 @@
+//! Relays logins, and identifies the holders of the source's tokens.
+//!
+//! A login returns the source's token unchanged, because the client may take it to a member of the
+//! source. The member that has relayed the login remembers its user. The other members can only ask
+//! the source whether the token is valid, and whether its user has the role `root`.
+
+use super::Response;
+use super::credentials::source_token;
+use crate::api::row::Rule;
+use crate::base::limits::GUARD_RIGHTS_TIMEOUT;
+use crate::node::shared::Shared;
+use crate::node::source::{Authentication, Credentials, Freshness, require_root};
+use crate::rpc::call::{Caller, Method, decode, status};
+use bytes::Bytes;
+use proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
+use replica::{Actor, AuthRefusal, ROOT};
+use std::sync::Arc;
+use tonic::Status;
+use wire::checkpoint::following::Phase;
+
+/// The name of a user whom the source knows by a token, and who lacks the role `root`. This cluster
+/// has no such user, so the name has no rights.
+const UNNAMED: &str = "(user of the source)";
+
+/// Runs the `call` of a login at the source, and remembers the user of its token.
+pub(super) async fn log_in(
+    service: &Shared,
+    request: Bytes,
+    call: impl Future<Output = Result<Response, Status>>,
+) -> Result<Response, Status> {
+    // From before the source checks the password.
+    let auth = Arc::clone(&service.published.load().cluster.auth);
+    refuse_during_cutover(service)?;
+    let response = call.await?;
+    refuse_during_cutover(service)?;
+    if let Response::Whole(response) = &response {
+        let AuthenticateRequest { name, .. } = decode(request)?;
+        let AuthenticateResponse { token, .. } = decode(response.clone())?;
+        if auth.is_enabled() && auth.user(name.as_bytes()).is_some() {
+            service.identifier.adopt(token.as_bytes(), &name, &auth);
+        }
+    }
+    Ok(response)
+}
+
+/// Makes a login wait like a write that the fence refuses. The source's token is about to end at the
+/// other members, and clientv3 closes a watch whose first token is refused.
+fn refuse_during_cutover(service: &Shared) -> Result<(), Status> {
+    let state = service.published.load();
+    let has_begun = state.cluster.following.phase() == Phase::Promoting || !service.relays(&state);
+    if has_begun { Err(status::fenced()) } else { Ok(()) }
+}
+
+/// Admits the caller of a method that the relay serves itself, as [`Shared::guard`] does. The source
+/// identifies a token that this member does not know. If the method `reads_store`, only root is
+/// admitted that way, and another user must log in here.
+pub(in crate::api) fn admit(
+    service: &Shared,
+    caller: &mut Caller,
+    (rule, reads_store): (Rule, bool),
+    method: Method<Shared>,
+) -> Method<Shared> {
+    if service.admit_caller(caller, rule).is_ok() {
+        return method;
+    }
+    Method::Later(Box::new(move |service, mut caller| {
+        Box::pin(async move {
+            service.catch_up().await;
+            let refusal = match service.admit_caller(&mut caller, rule) {
+                Err(status) if status.message() == status::invalid_token().message() => status,
+                admitted => return admitted.map(|()| (method, caller)),
+            };
+            let asked = name_at_source(&service, caller.token().unwrap_or_default());
+            let name = match tokio::time::timeout(GUARD_RIGHTS_TIMEOUT, asked).await {
+                Ok(Some(UNNAMED)) if rule == Rule::Admin => {
+                    Err(status::denied(AuthRefusal::Denied))
+                }
+                Ok(Some(name)) if name == ROOT || !reads_store => Ok(name),
+                _ => Err(refusal),
+            };
+            caller.actor = Actor::User { name: name?.into(), revision: u64::MAX };
+            Ok((method, caller))
+        })
+    }))
+}
+
+/// Returns [`ROOT`] or [`UNNAMED`] if the source confirms that the token is valid.
+async fn name_at_source(service: &Shared, token: &[u8]) -> Option<&'static str> {
+    let source = service.link.responding()?;
+    // Without authentication, the source may accept any token.
+    let authentication = service.source_rights.authentication(&source, Freshness::Cached).await;
+    authentication.ok().filter(|it| *it == Authentication::Enabled)?;
+    match require_root(&source, &Credentials::Token(Some(source_token(token)))).await {
+        Ok(()) => Some(ROOT),
+        Err(it) => {
+            (it.message() == status::denied(AuthRefusal::Denied).message()).then_some(UNNAMED)
+        }
+    }
+}
