@@ -71,3 +71,18 @@ fn joined_token_of_an_earlier_relay_works_before_and_after_the_promotion() {
         assert_eq!(codes(relay, &joined).await, expected);
     });
 }
+
+#[test]
+fn login_without_a_quorum_fails_with_a_text_that_clientv3_retries() {
+    block_on(async {
+        let source = Site::source(Kind::RaftKv, 1, None).await;
+        let timing = ["--heartbeat-interval=20", "--election-timeout=200"];
+        let mut own = source.start_follower(2, &[RELAY, &timing].concat()).await;
+        let relay = &own.connections("alice")[0];
+        until("it relays", async || relay.login("bob", PASSWORD).await.is_ok()).await;
+        own.cluster.members[1].kill();
+        let status = relay.login("bob", PASSWORD).await.unwrap_err();
+        assert_eq!(status.code(), Code::Unavailable);
+        assert!(status.message().starts_with("raft-kv: cannot relay the login"), "{status}");
+    });
+}

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use replica::{Actor, AuthRefusal, ROOT};
 use std::sync::Arc;
-use tonic::Status;
+use tonic::{Code, Status};
 use wire::checkpoint::following::Phase;
 
 /// The name of a user whom the source knows by a token, and who lacks the role `root`. This cluster
@@ -49,6 +49,18 @@ fn refuse_during_cutover(service: &Shared) -> Result<(), Status> {
     let state = service.published.load();
     let has_begun = state.cluster.following.phase() == Phase::Promoting || !service.relays(&state);
     if has_begun { Err(status::fenced()) } else { Ok(()) }
+}
+
+/// Rewords the transient failure of a login. clientv3 logs in whenever it reopens a watch, and drops
+/// the code of each error whose text it knows, such as `etcdserver: leader changed`. It then takes the
+/// failure for permanent, and closes the watch.
+pub(super) fn retryable(status: Status) -> Status {
+    match status.message().strip_prefix("etcdserver: ") {
+        Some(cause) if status.code() == Code::Unavailable => {
+            Status::unavailable(format!("raft-kv: cannot relay the login: {cause}; retry"))
+        }
+        _ => status,
+    }
 }
 
 /// Admits the caller of a method that the relay serves itself, as [`Shared::guard`] does. The source

@@ -140,7 +140,8 @@ async fn relay_unary(
         }
         response.map_err(|status| credentials.explained(status))
     };
-    follow::relay(host, target.changes_users(), send).await
+    let result = follow::relay(host, target.changes_users(), send).await;
+    if target.is_login() { result.map_err(logins::retryable) } else { result }
 }
 
 /// Sends a request, and waits for the beginning of its response.
