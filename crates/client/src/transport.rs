@@ -173,6 +173,9 @@ impl Endpoint {
             .http2_keep_alive_interval(interval)
             .keep_alive_timeout(timeout)
             .initial_connection_window_size(CONNECTION_WINDOW)
+            // h2 counts each late frame of a cancelled call that it has forgotten. With a limit,
+            // cancellations would close the connection, and fail the writes in flight.
+            .http2_max_local_error_reset_streams(None)
     }
 }
 

@@ -2,10 +2,12 @@
 //! Most of them require mutual TLS, and have users.
 
 mod commands;
+mod connections;
 mod etcd_releases;
 mod from_etcd;
 mod logins;
 mod promotion_checks;
+mod proxy;
 mod relay;
 mod site;
 pub mod standby;

@@ -363,6 +363,24 @@ fn request(stream: u32, is_given_up: bool) -> Vec<u8> {
     frames
 }
 
+/// Some proxies send such frames. h2 before 0.4.21 closed the connection at the 101st.
+#[test]
+fn empty_data_frames_around_requests_leave_the_connection_open() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let mut frames = Frames::new(&cluster.endpoints()[0]);
+        for stream in (1..300).step_by(2) {
+            let mut request = frame(HEADERS, END_HEADERS, stream, &block(&fields(RANGE)));
+            let message = framed(0, &get("a"));
+            for (flags, payload) in [(0, &[][..]), (0, &message), (0, &[]), (END_STREAM, &[])] {
+                request.extend(frame(DATA, flags, stream, payload));
+            }
+            frames.send(&request);
+            frames.wait_for_end(stream);
+        }
+    });
+}
+
 #[test]
 fn requests_that_are_given_up_leave_others_their_connection() {
     block_on(check_cancelled_requests(Kind::RaftKv));

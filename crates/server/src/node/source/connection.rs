@@ -66,6 +66,9 @@ impl SourceConnection {
         let socket = endpoint.open_stream().await.map_err(unreachable)?;
         let mut builder = h2::client::Builder::new();
         builder.initial_window_size(window).initial_connection_window_size(CONNECTION_WINDOW);
+        // h2 counts each late frame of a cancelled call that it has forgotten. With a limit, one
+        // client's cancellations would close the connection of all.
+        builder.max_local_error_reset_streams(None);
         let (requests, connection) = builder.handshake(socket).await.map_err(lost)?;
         Ok(SourceConnection {
             requests,

@@ -1,0 +1,37 @@
+//! The connections from a relay to its source, when they are disturbed.
+
+use proto::etcdserverpb as pb;
+use raft_kv_client::Options;
+
+use super::proxy::Proxy;
+use super::site::RELAY;
+use crate::support::block_on;
+use crate::support::cluster::{Cluster, Kind};
+use crate::support::kv::Connection;
+
+/// Starts a source, a proxy, and a relay that reaches the source through that proxy.
+async fn relay_behind_proxy(adds_frames: bool) -> (Cluster, Proxy, Cluster) {
+    let source = Cluster::start(Kind::RaftKv, 1, &[]).await;
+    let proxy = Proxy::start(source.members[0].endpoint(), adds_frames).await;
+    let follow = format!("--follow=http://{}", proxy.endpoint);
+    let own = Cluster::start(Kind::RaftKv, 1, &[&follow, RELAY[0]]).await;
+    (source, proxy, own)
+}
+
+/// h2 by default closes a connection at the 1,025th late frame, as cancelled calls cause them.
+#[test]
+fn late_and_empty_frames_close_no_connection_of_a_relay_or_a_client() {
+    block_on(async {
+        let (_source, proxy, own) = relay_behind_proxy(true).await;
+        let read = async |endpoint: &str| {
+            let connection = Connection::secured(endpoint, &Options::default());
+            let range = pb::RangeRequest { key: "key".into(), ..Default::default() };
+            for n in 0..1100 {
+                let result = connection.range(range.clone()).await;
+                assert!(result.is_ok(), "call {n} at {endpoint}: {result:?}");
+            }
+        };
+        let relay = own.members[0].endpoint();
+        tokio::join!(read(&relay), read(&proxy.endpoint));
+    });
+}
