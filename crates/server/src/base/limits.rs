@@ -584,7 +584,11 @@ pub const RELAYED_HASHES_MAX: usize = 28_000;
 pub const FOLLOW_FREE_BYTES_MIN: u64 = 256 << 20;
 /// Time between two reads with which a member measures its lag.
 pub const SOURCE_PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// Results of such reads that a member keeps until it has reached them.
+/// Time in which a new connection for relayed calls must respond. A balancer may serve the next.
+pub const RELAY_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time in which an open one must respond to a linearizable read. It includes an election.
+pub const RELAY_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Results of the reads for the lag that a member keeps until it has reached them.
 pub const SOURCE_PROBES_MAX: usize = 4096;
 /// Time between two log lines about the progress of a copy.
 pub const FOLLOW_PROGRESS_INTERVAL: Duration = Duration::from_secs(10);

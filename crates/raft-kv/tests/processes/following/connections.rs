@@ -1,13 +1,17 @@
 //! The connections from a relay to its source, when they are disturbed.
 
 use proto::etcdserverpb as pb;
-use raft_kv_client::Options;
+use proto::health::health_check_response::ServingStatus;
+use proto::health::{HealthCheckRequest, HealthCheckResponse};
+use raft_kv_client::{Code, Options};
 
-use super::proxy::Proxy;
+use super::proxy::{FREEZE, Proxy};
 use super::site::RELAY;
+use crate::support::archive::{assert_prints, client, connect};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind};
 use crate::support::kv::Connection;
+use crate::support::store::{self, until};
 
 /// Starts a source, a proxy, and a relay that reaches the source through that proxy.
 async fn relay_behind_proxy(adds_frames: bool) -> (Cluster, Proxy, Cluster) {
@@ -33,5 +37,27 @@ fn late_and_empty_frames_close_no_connection_of_a_relay_or_a_client() {
         };
         let relay = own.members[0].endpoint();
         tokio::join!(read(&relay), read(&proxy.endpoint));
+    });
+}
+
+#[test]
+fn relay_whose_connection_hangs_is_not_ready_until_a_new_one_responds() {
+    block_on(async {
+        let (_source, proxy, own) = relay_behind_proxy(false).await;
+        let relay = connect(&own.members[0]);
+        let is_ready = async || {
+            let request = HealthCheckRequest { service: "readiness".to_owned() };
+            let response = relay.typed("/grpc.health.v1.Health/Check", &request).await;
+            response.is_ok_and(|it: HealthCheckResponse| it.status() == ServingStatus::Serving)
+        };
+        until("it follows", async || client(&own, "follow status").await.status.success()).await;
+        proxy.ignore_new(true);
+        store::put(&relay, FREEZE, 1).await.unwrap();
+        assert_eq!(store::put(&relay, "key", 1).await.unwrap_err().code(), Code::Unavailable);
+        assert!(!is_ready().await);
+        assert_prints(&client(&own, "follow status").await, false, &["relayed calls failed"]);
+        proxy.ignore_new(false);
+        until("it is ready", is_ready).await;
+        store::put(&relay, "key", 1).await.unwrap();
     });
 }

@@ -7,17 +7,19 @@ use crate::base::limits::SOURCE_PIECE_BYTES;
 use crate::rpc::call::{FOLLOWER_HEADER, decode, status};
 use crate::settings::follow::{FollowConfig, read_password};
 use bytes::{BufMut as _, Bytes, BytesMut};
+use follow::Connection as _;
 use h2::SendStream;
 use h2::client::{ResponseFuture, SendRequest};
 use http::{HeaderMap, HeaderValue, Request};
 use prost::Message as _;
-use proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
+use proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse, RangeRequest, RangeResponse};
 use raft_kv_client::HandshakeFailure;
 use replica::AuthRefusal;
 use std::future::poll_fn;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 use tokio::task::AbortHandle;
 use tonic::Status;
 
@@ -90,6 +92,20 @@ impl SourceConnection {
         (new.token, new.has_ordered_progress) =
             (Arc::clone(&self.token), self.has_ordered_progress);
         Ok(new)
+    }
+
+    /// Reads at the member, which must have a leader, and returns the id of its cluster.
+    ///
+    /// # Errors
+    /// The call's status, or `Unavailable` if the member does not respond within `limit`.
+    pub async fn read_cluster(&self, serializable: bool, limit: Duration) -> Result<u64, Status> {
+        let key = "raft-kv/follow".into();
+        let request = RangeRequest { key, serializable, count_only: true, ..Default::default() };
+        let call = self.call("/etcdserverpb.KV/Range", request.encode_to_vec().into());
+        let response = tokio::time::timeout(limit, call).await;
+        let timed_out = |_| Status::unavailable("timed out waiting for a response");
+        let RangeResponse { header, .. } = decode(response.map_err(timed_out)??)?;
+        Ok(header.unwrap_or_default().cluster_id)
     }
 
     /// Returns the number of calls that the source serves at once on a connection.

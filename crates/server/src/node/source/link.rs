@@ -1,5 +1,6 @@
 //! The connections to the source that a member's clients share, and the lag that it measures.
 
+use super::pool::Pool;
 use super::{Credentials, FollowHost, SourceConnection};
 use crate::base::limits::{
     RELAY_WINDOW_BYTES, SOURCE_FENCE_INTERVAL, SOURCE_LOST_TIME, SOURCE_PROBE_INTERVAL,
@@ -25,8 +26,8 @@ type Connected = Arc<Source<SourceConnection>>;
 pub struct Link {
     /// The connection for probes, and for the other calls of the member itself.
     source: watch::Sender<Option<Connected>>,
-    /// The connections for relayed calls, to the same member. Held while one is added.
-    relayed: tokio::sync::Mutex<Vec<Arc<SourceConnection>>>,
+    /// The connections for relayed calls.
+    relayed: Pool,
     /// Locked for a copy or one change.
     probes: Mutex<Probes>,
     /// The beginning of the last read for clients, and its result. Held during the next one.
@@ -75,7 +76,7 @@ impl Link {
             host.until(|_| service.probes_source(&service.published.load())).await;
             let Err(error) = self.probe(&host, attempt).await else { continue };
             self.source.send_replace(None).inspect(|it| it.connection.close());
-            self.relayed.lock().await.drain(..).for_each(|it| it.close());
+            self.relayed.take().iter().for_each(|it| it.close());
             self.lock().failing_since.get_or_insert_with(Instant::now);
             let is_new = self.lock().failure.replace(error.clone()).is_none();
             // Each login costs the source a password check.
@@ -86,9 +87,25 @@ impl Link {
 
     /// Returns once the source is no longer needed. Calls in flight keep their connection.
     async fn probe(&self, host: &FollowHost<'_>, attempt: u64) -> Result<(), follow::Error> {
-        let (service, mut source) = (host.service, Source::any(host, attempt).await?);
+        let mut source = Source::any(host, attempt).await?;
         source.connection.has_ordered_progress = source.has_ordered_progress().await;
-        let (source, mut fences_due) = (Arc::new(source), Instant::now());
+        let source = Arc::new(source);
+        tokio::select! {
+            ended = self.probe_source(host, &source) => ended?,
+            never = self.relayed.probe(host, &source) => match never {},
+        }
+        self.source.send_replace(None);
+        self.relayed.take();
+        Ok(())
+    }
+
+    /// Reads the source's revision, fences and alarms, for as long as it is needed.
+    async fn probe_source(
+        &self,
+        host: &FollowHost<'_>,
+        source: &Connected,
+    ) -> Result<(), follow::Error> {
+        let (service, mut fences_due) = (host.service, Instant::now());
         while service.probes_source(&service.published.load()) {
             source.require(service.published.load().cluster.following.counterpart())?;
             if source.kind == Kind::RaftKv || fences_due <= Instant::now() {
@@ -108,7 +125,7 @@ impl Link {
                 let probes = &mut *self.lock();
                 (probes.fences, probes.alarms) = (fences, alarms);
             }
-            self.source.send_if_modified(|shared| shared.replace(Arc::clone(&source)).is_none());
+            self.source.send_if_modified(|shared| shared.replace(Arc::clone(source)).is_none());
             let probe = (Instant::now(), source.revision().await?);
             self.note(probe, service);
             let due = Instant::now() + SOURCE_PROBE_INTERVAL;
@@ -116,8 +133,6 @@ impl Link {
                 tokio::time::sleep(SOURCE_PROBE_INTERVAL / 20).await;
             }
         }
-        self.source.send_replace(None);
-        self.relayed.lock().await.clear();
         Ok(())
     }
 
@@ -151,7 +166,7 @@ impl Link {
                 .or(silent)
                 .map(|(at, _)| at.elapsed())
                 .unwrap_or_default(),
-            failure: probes.failure.clone(),
+            failure: probes.failure.clone().or_else(|| self.relayed.failure()),
             is_source_fenced: probes.has_foreign_fence(&state) && probes.failure.is_none(),
         }
     }
@@ -206,20 +221,8 @@ impl Link {
     /// # Errors
     /// As for [`Link::source`].
     pub async fn for_relay(&self, host: &FollowHost<'_>) -> Result<Arc<SourceConnection>, Status> {
-        let probed = &self.source(host.service).await?.connection;
-        let found = async {
-            let mut all = self.relayed.lock().await;
-            all.retain(|it| !it.is_closed() && it.url == probed.url);
-            let has_room = |it: &Arc<SourceConnection>| {
-                it.window == host.window && Arc::strong_count(it) <= probed.calls_max()
-            };
-            if let Some(found) = all.iter().find(|it| has_room(it)) {
-                return Ok(Arc::clone(found));
-            }
-            let new = Arc::new(probed.another(host.config, host.window).await?);
-            all.push(Arc::clone(&new));
-            Ok(new)
-        };
+        let probed = self.source(host.service).await?;
+        let found = self.relayed.get(host, &probed);
         let found = tokio::time::timeout(host.service.config.request_timeout(), found).await;
         found.unwrap_or_else(|_| Err(status::silent_source()))
     }

@@ -4,6 +4,7 @@ mod authentication;
 mod connection;
 mod host;
 mod link;
+mod pool;
 mod relayed;
 mod responses;
 mod rights;
