@@ -574,6 +574,9 @@ pub const FOLLOW_WINDOW_BYTES: u32 = 4 << 20;
 pub const RELAY_WINDOW_BYTES: u32 = 128 << 10;
 /// The same on each relayed call that lasts. There are many, and each is charged for it while it is idle.
 pub const RELAY_LASTING_WINDOW_BYTES: u32 = 16 << 10;
+/// The wider windows of a relayed watch or RangeStream, each with the number of such streams for which
+/// memory must be ample. The last shares the connections of calls with one response.
+pub const RELAY_WIDE_WINDOWS: [(u32, usize); 2] = [(1 << 20, 8), (RELAY_WINDOW_BYTES, 1)];
 /// Bytes that a relayed watch reserves for the next event of a long response, with its previous value.
 pub const RELAYED_EVENT_BYTES_MAX: usize = 4 << 20;
 /// Time between two looks for the fence of another follower at etcd, which commits an entry for each.

@@ -1,11 +1,14 @@
 //! The connections from a relay to its source, when they are disturbed.
 
+use prost::Message as _;
 use proto::etcdserverpb as pb;
 use proto::health::health_check_response::ServingStatus;
 use proto::health::{HealthCheckRequest, HealthCheckResponse};
 use raft_kv_client::{Code, Options};
+use tokio::sync::mpsc::unbounded_channel;
 
 use super::proxy::{FREEZE, Proxy};
+use super::relay::create_watch;
 use super::site::RELAY;
 use crate::support::archive::{assert_prints, client, connect};
 use crate::support::block_on;
@@ -59,5 +62,21 @@ fn relay_whose_connection_hangs_is_not_ready_until_a_new_one_responds() {
         proxy.ignore_new(false);
         until("it is ready", is_ready).await;
         store::put(&relay, "key", 1).await.unwrap();
+    });
+}
+
+#[test]
+fn relayed_watch_carries_a_large_event_in_one_round_trip() {
+    block_on(async {
+        let (source, _proxy, own) = relay_behind_proxy(false).await;
+        store::put(&connect(&source.members[0]), FREEZE, 500_000).await.unwrap();
+        // After this request, no update of the window reaches the source.
+        let ((requests, sent), relay) = (unbounded_channel(), connect(&own.members[0]));
+        requests.send(create_watch(FREEZE, "").into()).unwrap();
+        let mut responses = relay.stream("/etcdserverpb.Watch/Watch", sent).await.unwrap();
+        for events in [0, 1] {
+            let response = responses.message().await.unwrap().unwrap();
+            assert_eq!(pb::WatchResponse::decode(response).unwrap().events.len(), events);
+        }
     });
 }

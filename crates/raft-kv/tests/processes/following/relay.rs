@@ -20,7 +20,7 @@ use crate::support::kv::Connection;
 use crate::support::store::{self, until};
 use crate::support::{block_on, run_alone};
 
-fn create_watch(key: &'static str, range_end: &'static str) -> Vec<u8> {
+pub fn create_watch(key: &'static str, range_end: &'static str) -> Vec<u8> {
     let (key, range_end) = (key.into(), range_end.into());
     let create = pb::WatchCreateRequest { key, range_end, start_revision: 1, ..Default::default() };
     pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }.encode_to_vec()
@@ -300,6 +300,22 @@ fn streams_beyond_the_sources_limit_for_a_connection_block_no_call() {
         for watch in &mut watches {
             assert_eq!(watch.next().await.events.len(), 1);
         }
+    });
+}
+
+#[test]
+fn watches_with_wide_windows_end_before_a_new_stream_is_refused() {
+    block_on(async {
+        let source = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        // The budget of watchers holds about 280 narrow windows, and wide ones take half of it.
+        let own = relay_to(&source, &["--memory-limit=192MiB"]).await;
+        let (connection, mut watches) =
+            (crate::support::archive::connect(&own.members[0]), Vec::new());
+        for _ in 0..220 {
+            watches.push(store::Watch::open(&connection).await.unwrap());
+        }
+        store::put(&connection, "key", 1).await.unwrap();
+        assert_eq!(watches[219].next().await.events.len(), 1);
     });
 }
 

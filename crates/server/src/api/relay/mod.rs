@@ -7,6 +7,7 @@ mod streams;
 mod usage;
 mod users;
 mod watches;
+mod windows;
 
 pub(super) use authorization::{authorize_at_source, guard};
 pub(super) use logins::admit;

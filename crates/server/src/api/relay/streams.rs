@@ -2,18 +2,18 @@
 
 use super::credentials::{Client, Relayed};
 use super::watches::Watches;
+use super::windows::Window;
 use super::{Target, host, pass_message};
 use crate::api::row::Rule;
 use crate::api::watch_access::{denial_reason, refusal};
 use crate::base::limits::{
-    RELAY_LASTING_WINDOW_BYTES, RELAYED_CREATIONS_MAX, RELAYED_EVENT_BYTES_MAX,
-    RELAYED_PROGRESS_PAUSE, RELAYED_PROGRESS_TIMEOUT,
+    RELAYED_CREATIONS_MAX, RELAYED_EVENT_BYTES_MAX, RELAYED_PROGRESS_PAUSE,
+    RELAYED_PROGRESS_TIMEOUT,
 };
 use crate::net::connections::budget::ConnectionBudget;
-use crate::net::connections::charge::Charge;
 use crate::net::connections::shares::Resource;
 use crate::node::shared::{Needs, Shared};
-use crate::node::source::{SourceConnection, SourceRequests, SourceResponses, unread_bytes};
+use crate::node::source::{FollowHost, SourceConnection, SourceRequests, SourceResponses};
 use crate::rpc::call::{Caller, Origin, Requests, Responses, StreamingCall, decode, status};
 use bytes::Bytes;
 use prost::Message as _;
@@ -49,14 +49,9 @@ pub(super) fn relay(
     let needs = Needs { leader: caller.requires_leader(), ..Needs::NOTHING };
     Box::pin(Arc::clone(&service).serve_lasting(share, needs, async move {
         let target = Target::of(&service, origin.as_deref())?;
-        // From the budget of watchers, which a member that relays has no other use for.
-        let (budget, bytes) =
-            (Arc::clone(&responses.budget), unread_bytes(RELAY_LASTING_WINDOW_BYTES));
-        if !budget.account.make_room(Resource::Watchers, bytes, priority).await {
-            return Err(status::busy());
-        }
-        let (_charge, host) =
-            (Charge::new(&budget, Resource::Watchers, bytes), host(&service, true));
+        let budget = Arc::clone(&responses.budget);
+        let window = Window::reserve(&service, target, (&budget, priority)).await?;
+        let host = FollowHost { window: window.bytes, ..host(&service, true) };
         let source = follow::relay(&host, false, || service.link.for_relay(&host)).await?;
         let source = source.ok_or_else(promoted)?;
         let (watches, creations) = (Mutex::default(), Semaphore::new(RELAYED_CREATIONS_MAX));
@@ -64,7 +59,7 @@ pub(super) fn relay(
             Stream { service: &service, target, client, origin, source, watches, creations };
         tokio::select! {
             biased;
-            () = budget.account.revocation(Resource::Watchers, priority) => Err(status::revoked()),
+            status = window.revocation(&budget, priority) => Err(status),
             ended = Box::pin(stream.run(requests, responses.lasting())) => ended,
         }
     }))
@@ -212,7 +207,7 @@ impl Stream<'_> {
         // The source sends its headers with the first response.
         let mut source = loop {
             tokio::select! {
-                source = &mut received => break source?,
+                source = &mut received => break source?.compacted(),
                 Some(refusal) = refused.recv() => responses.send(&refusal).await?,
             }
         };

@@ -1,6 +1,7 @@
 //! The connections to the source that a member's clients share, and the lag that it measures.
 
 use super::pool::Pool;
+use super::wide_watches::WideWatches;
 use super::{Credentials, FollowHost, SourceConnection};
 use crate::base::limits::{
     RELAY_WINDOW_BYTES, SOURCE_FENCE_INTERVAL, SOURCE_LOST_TIME, SOURCE_PROBE_INTERVAL,
@@ -28,6 +29,8 @@ pub struct Link {
     source: watch::Sender<Option<Connected>>,
     /// The connections for relayed calls.
     relayed: Pool,
+    /// The relayed watch streams that have a wide window.
+    pub wide_watches: WideWatches,
     /// Locked for a copy or one change.
     probes: Mutex<Probes>,
     /// The beginning of the last read for clients, and its result. Held during the next one.

@@ -5,9 +5,11 @@ mod connection;
 mod host;
 mod link;
 mod pool;
+mod read_ahead;
 mod relayed;
 mod responses;
 mod rights;
+mod wide_watches;
 
 pub use authentication::{Authentication, INVALID_TOKEN};
 pub use connection::{Credentials, SourceConnection, SourceRequests, unread_bytes};

@@ -1,5 +1,6 @@
 //! The responses of one gRPC call at the source, read no faster than they are used.
 
+use super::read_ahead::{Frame, ReadAhead};
 use crate::net::dialer::root_cause;
 use bytes::{Buf as _, Bytes, BytesMut};
 use follow::Piece;
@@ -13,7 +14,7 @@ const PREFIX_BYTES: usize = 5;
 
 /// The responses of a call. Dropping them cancels it. All methods are cancel-safe.
 pub struct SourceResponses {
-    body: RecvStream,
+    body: Body,
     /// The status, if the headers had it.
     status: Option<Result<(), Status>>,
     buffer: BytesMut,
@@ -23,6 +24,25 @@ pub struct SourceResponses {
     left: Option<usize>,
     /// The request stream of a call that lasts.
     pub(super) _requests: Option<SendStream<Bytes>>,
+}
+
+enum Body {
+    Direct(RecvStream),
+    ReadAhead(ReadAhead),
+}
+
+impl Body {
+    async fn next(&mut self) -> Result<Frame, h2::Error> {
+        match self {
+            Body::Direct(body) => match body.data().await.transpose()? {
+                Some(data) => {
+                    body.flow_control().release_capacity(data.len()).map(|()| Frame::Data(data))
+                }
+                None => body.trailers().await.map(Frame::End),
+            },
+            Body::ReadAhead(body) => body.next().await,
+        }
+    }
 }
 
 /// Returns the error for a connection that has failed. A write may have been applied.
@@ -51,13 +71,20 @@ impl SourceResponses {
         let status =
             status_in(&head.headers).or((!head.status.is_success()).then(|| Err(malformed())));
         SourceResponses {
-            body,
+            body: Body::Direct(body),
             status,
             buffer: BytesMut::new(),
             piece_bytes,
             left: None,
             _requests: None,
         }
+    }
+
+    /// Keeps unread responses within the memory of the window, however short their frames are.
+    #[must_use]
+    pub fn compacted(self) -> SourceResponses {
+        let Body::Direct(body) = self.body else { return self };
+        SourceResponses { body: Body::ReadAhead(ReadAhead::start(body)), ..self }
     }
 
     /// Returns the bytes that are left of the current message, or else the length of the next one;
@@ -146,16 +173,16 @@ impl SourceResponses {
     /// Adds the next frame to the buffer. Returns false when the call has succeeded.
     async fn receive(&mut self) -> Result<bool, Status> {
         if self.status.is_none() {
-            if let Some(data) = self.body.data().await.transpose().map_err(lost)? {
-                self.buffer.extend_from_slice(&data);
-                return self
-                    .body
-                    .flow_control()
-                    .release_capacity(data.len())
-                    .map(|()| true)
-                    .map_err(lost);
-            }
-            self.status = self.body.trailers().await.map_err(lost)?.as_ref().and_then(status_in);
+            self.status = Some(match self.body.next().await {
+                Ok(Frame::Data(data)) => {
+                    self.buffer.extend_from_slice(&data);
+                    return Ok(true);
+                }
+                Ok(Frame::End(trailers)) => {
+                    trailers.as_ref().and_then(status_in).unwrap_or_else(|| Err(malformed()))
+                }
+                Err(error) => Err(lost(error)),
+            });
         }
         self.status.clone().unwrap_or_else(|| Err(malformed())).map(|()| false)
     }
