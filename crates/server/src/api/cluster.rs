@@ -74,7 +74,10 @@ impl Shared {
         if request.linearizable {
             self.read_barrier().await?;
         }
-        let (header, members) = self.header_and_members();
+        let (header, mut members) = self.header_and_members();
+        if self.relays(&self.published.load()) {
+            self.link.client_urls.add_to(&mut members);
+        }
         Ok(pb::MemberListResponse { header, members })
     }
 

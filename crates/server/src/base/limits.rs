@@ -583,6 +583,8 @@ pub const RELAYED_EVENT_BYTES_MAX: usize = 4 << 20;
 pub const SOURCE_FENCE_INTERVAL: Duration = Duration::from_secs(10);
 /// A relay remembers the last keys that it has put, and the last leases: this many to twice as many.
 pub const RELAYED_HASHES_MAX: usize = 28_000;
+/// Time between two reads of the client URLs that the source advertises.
+pub const SOURCE_URLS_INTERVAL: Duration = Duration::from_secs(10);
 /// Free disk space that the temporary files of following leave.
 pub const FOLLOW_FREE_BYTES_MIN: u64 = 256 << 20;
 /// Time between two reads with which a member measures its lag.

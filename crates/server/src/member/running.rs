@@ -130,6 +130,7 @@ impl Running {
         while service.published.load().status.durable == raft::Index(0) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
+        service.link.client_urls.note_given_up(service).await;
         let mut is_published = false;
         loop {
             let proposal = match self.missing_token_key() {

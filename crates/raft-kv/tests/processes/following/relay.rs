@@ -287,6 +287,28 @@ async fn relay_to(source: &Cluster, flags: &[&str]) -> Cluster {
 }
 
 #[test]
+fn member_list_has_the_sources_url_only_after_the_relay_has_given_it_back() {
+    block_on(async {
+        let source = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let mut own = relay_to(&source, &[]).await;
+        let [public, spare] = [&source, &own].map(|it| format!("http://{}", it.endpoints()[0]));
+        let listed = async |own: &Cluster| {
+            let connection = crate::support::archive::connect(&own.members[0]);
+            let list = connection.typed("/etcdserverpb.Cluster/MemberList", &()).await;
+            list.map(|it: pb::MemberListResponse| it.members[0].client_urls.clone()).unwrap()
+        };
+        assert_eq!(listed(&own).await, [&*spare]);
+        for (advertised, expected) in [(&public, &[&*public][..]), (&spare, &[&public, &spare])] {
+            own.members[0].terminate();
+            own.members[0].set_flag("advertise-client-urls", advertised);
+            own.members[0].start();
+            own.wait_until_serving().await;
+            until("it lists the public URL", async || listed(&own).await == expected).await;
+        }
+    });
+}
+
+#[test]
 fn streams_beyond_the_sources_limit_for_a_connection_block_no_call() {
     block_on(async {
         let source = Cluster::start(Kind::RaftKv, 1, &["--max-concurrent-streams=8"]).await;

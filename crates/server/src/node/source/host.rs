@@ -127,7 +127,7 @@ impl follow::Host for FollowHost<'_> {
             failure: lag.failure,
             is_source_fenced: lag.is_source_fenced,
             source_kind: link.responding().map(|it| it.kind),
-            source_client_urls: Vec::new(),
+            source_client_urls: link.source_client_urls(),
             has_quorum: state.has_quorum,
             leader_lacks_source: state.status.leader.is_some_and(lacks_source),
             peer_with_source: peer.and_then(|id| name(*id)),

@@ -1,5 +1,6 @@
 //! The connections to the source that a member's clients share, and the lag that it measures.
 
+use super::client_urls::ClientUrls;
 use super::pool::Pool;
 use super::wide_watches::WideWatches;
 use super::{Credentials, FollowHost, SourceConnection};
@@ -31,6 +32,8 @@ pub struct Link {
     relayed: Pool,
     /// The relayed watch streams that have a wide window.
     pub wide_watches: WideWatches,
+    /// The advertised URLs of the source, and the former ones of this member.
+    pub client_urls: ClientUrls,
     /// Locked for a copy or one change.
     probes: Mutex<Probes>,
     /// The beginning of the last read for clients, and its result. Held during the next one.
@@ -96,9 +99,11 @@ impl Link {
         tokio::select! {
             ended = self.probe_source(host, &source) => ended?,
             never = self.relayed.probe(host, &source) => match never {},
+            never = self.client_urls.refresh(&source.connection) => match never {},
         }
         self.source.send_replace(None);
         self.relayed.take();
+        self.client_urls.forget_source();
         Ok(())
     }
 
@@ -177,6 +182,12 @@ impl Link {
     /// Returns the source's alarms as of the last successful probe.
     pub fn alarms(&self) -> Vec<AlarmMember> {
         self.lock().alarms.clone()
+    }
+
+    /// Returns the client URLs that the source advertised when it last responded, sorted. The list is
+    /// empty before that, and once the source is no longer needed.
+    pub fn source_client_urls(&self) -> Vec<String> {
+        self.client_urls.of_source()
     }
 
     /// Returns whether all probes have failed for a while.

@@ -1,6 +1,7 @@
 //! This member's calls at the cluster that it follows, and its part in the crate `follow`.
 
 mod authentication;
+mod client_urls;
 mod connection;
 mod host;
 mod link;
