@@ -52,8 +52,12 @@ pub(super) const RPCS: &[Rpc] = &[
     Rpc::unary("Hash", Rule::Admin, &["maintenance/hash"], |service, _, message, call| {
         call.answer_in_task(message, |request| Arc::clone(service).hash(request));
     }),
-    Rpc::unary("Defragment", Rule::Admin, &["maintenance/defragment"], |_, _, message, call| {
-        call.answer_in_task(message, defragment)
+    Rpc::unary("Defragment", Rule::Admin, &["maintenance/defragment"], |it, by, message, call| {
+        let source = super::relay::defragment_source(it, by, &call);
+        call.answer_in_task(message, |request| async move {
+            let response = defragment(request).await?;
+            source.await.map(|()| response)
+        });
     }),
     Rpc::streaming(
         "Snapshot",

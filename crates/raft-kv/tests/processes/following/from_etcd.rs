@@ -245,3 +245,23 @@ fn etcd_that_another_follower_has_fenced_is_not_served_as_current() {
         assert!(read.unwrap_err().message().contains("is fenced") && !late.is_ready().await);
     });
 }
+
+#[test]
+#[ignore = "needs Go"]
+fn defragmentation_at_a_relay_shrinks_etcd() {
+    block_on(async {
+        let etcd = Site::source(Kind::Etcd, 1, None).await;
+        let (own, root) = (etcd.start_follower(1, RELAY).await, etcd.client("root"));
+        put(&root, "large", &"x".repeat(1_000_000)).await;
+        put(&root, "large", "").await;
+        root.compact(put(&root, "last", "").await, true).await.unwrap();
+        let size = async || {
+            let connection = &etcd.connections("root")[0];
+            let status = connection.typed("/etcdserverpb.Maintenance/Status", &()).await;
+            status.map(|it: pb::StatusResponse| it.db_size).unwrap()
+        };
+        assert!(size().await > 1_000_000);
+        stdout(own.run("defrag").await);
+        assert!(size().await < 500_000);
+    });
+}

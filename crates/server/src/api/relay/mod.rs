@@ -2,6 +2,7 @@
 
 mod authorization;
 mod credentials;
+mod defragment;
 mod logins;
 mod streams;
 mod usage;
@@ -10,6 +11,7 @@ mod watches;
 mod windows;
 
 pub(super) use authorization::{authorize_at_source, guard};
+pub(super) use defragment::defragment_source;
 pub(super) use logins::admit;
 
 use super::router;

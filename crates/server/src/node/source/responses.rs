@@ -136,7 +136,10 @@ impl SourceResponses {
     }
 
     /// Takes the only message of a call.
-    pub(super) async fn only(mut self) -> Result<Bytes, Status> {
+    ///
+    /// # Errors
+    /// As for [`SourceResponses::begin`].
+    pub async fn only(mut self) -> Result<Bytes, Status> {
         let len = self.begin().await?.ok_or_else(malformed)?;
         self.fill(len).await?;
         let message = self.take(len).fields;
