@@ -171,15 +171,6 @@ fn actions(
     request: Bytes,
     allow: &dyn Fn(Action<'_>) -> Result<(), Status>,
 ) -> Result<(), Status> {
-    let write = |key: Bytes, range_end: Bytes| {
-        allow(Action::Command(&Command::DeleteRange(DeleteRange { key, range_end, prev_kv: true })))
-    };
-    let claims =
-        |name: Bytes| -> [Bytes; 2] { [b"/", b"0"].map(|end| [&name[..], end].concat().into()) };
-    let claim = |name, lease| {
-        let [first, end] = claims(name);
-        write(first, end).and_then(|()| allow(Action::ControlLease(LeaseId(lease))))
-    };
     match method {
         "Range" | "RangeStream" => {
             let range: pb::RangeRequest = decode(request)?;
@@ -207,15 +198,41 @@ fn actions(
         "LeaseLeases" | "LeaseGrant" | "Status" | "AuthStatus" => Ok(()),
         "UserGet" => allow(Action::ReadUser(&decode::<pb::AuthUserGetRequest>(request)?.name)),
         "RoleGet" => allow(Action::ReadRole(&decode::<pb::AuthRoleGetRequest>(request)?.role)),
+        _ => actions_of_claims(method, request, allow),
+    }
+}
+
+/// Does the same for locks and elections. Any other method needs the role `root`.
+fn actions_of_claims(
+    method: &str,
+    request: Bytes,
+    allow: &dyn Fn(Action<'_>) -> Result<(), Status>,
+) -> Result<(), Status> {
+    let write = |key: Bytes, range_end: Bytes| {
+        allow(Action::Command(&Command::DeleteRange(DeleteRange { key, range_end, prev_kv: true })))
+    };
+    let claims =
+        |name: Bytes| -> [Bytes; 2] { [b"/", b"0"].map(|end| [&name[..], end].concat().into()) };
+    let claim = |name, lease| {
+        let [first, end] = claims(name);
+        write(first, end).and_then(|()| allow(Action::ControlLease(LeaseId(lease))))
+    };
+    match method {
         "Lock" => decode(request).and_then(|it: v3lockpb::LockRequest| claim(it.name, it.lease)),
         "Campaign" => {
             decode(request).and_then(|it: v3electionpb::CampaignRequest| claim(it.name, it.lease))
         }
-        "Unlock" => write(decode::<v3lockpb::UnlockRequest>(request)?.key, Bytes::new()),
+        "Unlock" => {
+            let key = decode::<v3lockpb::UnlockRequest>(request)?.key;
+            let delete = DeleteRange { key, range_end: Bytes::new(), prev_kv: false };
+            allow(Action::Command(&Command::DeleteRange(delete)))
+        }
         "Proclaim" | "Resign" => {
             let leader = decode::<v3electionpb::ResignRequest>(request)?.leader.unwrap_or_default();
-            write(leader.key, Bytes::new())
-                .and_then(|()| allow(Action::ControlLease(LeaseId(leader.lease))))
+            write(leader.key, Bytes::new())?;
+            // Only Proclaim puts the key, and so attaches it to the lease.
+            let lease = LeaseId(leader.lease);
+            if method == "Proclaim" { allow(Action::ControlLease(lease)) } else { Ok(()) }
         }
         "Leader" | "Observe" => {
             let [first, end] = claims(decode::<v3electionpb::LeaderRequest>(request)?.name);
