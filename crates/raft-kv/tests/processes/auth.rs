@@ -101,7 +101,7 @@ fn watch(key: &'static str) -> pb::WatchRequest {
 }
 
 /// Lists the paths of all RPCs of a client port.
-fn all_rpcs() -> Vec<String> {
+pub fn all_rpcs() -> Vec<String> {
     let mut paths = Vec::new();
     for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../proto/proto")).unwrap() {
         let text = fs::read_to_string(file.unwrap().path()).unwrap();

@@ -12,3 +12,4 @@ mod relay;
 mod site;
 pub mod standby;
 mod switchover;
+mod verdicts;
