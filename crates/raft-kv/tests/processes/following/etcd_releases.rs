@@ -2,10 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use prost::Message as _;
 use proto::etcdserverpb as pb;
 use raft_kv_client::{Code, Lock, Watch};
+use tokio::sync::mpsc::unbounded_channel;
 
 use super::logins::check_tokens;
+use super::relay::create_watch;
 use super::site::{PASSWORD, RELAY, Site, assert_delivers, put};
 use crate::support::cluster::Kind;
 use crate::support::store::until;
@@ -28,21 +31,28 @@ fn with_each_release(check: impl AsyncFn(Option<&Path>)) {
 async fn check_without_users(program: Option<&Path>) {
     let etcd = Site::open(Kind::Etcd, 1, program).await;
     let own = etcd.start_follower(1, RELAY).await;
-    let (alice, root) = (own.client("alice"), etcd.client("root"));
+    let alice = own.client("alice");
     let mut watch = alice.watch(Watch::key("closed")).await.unwrap();
     let revision = put(&alice, "closed", "1").await;
     assert_delivers(&mut watch, revision..=revision).await;
     alice.lock(Lock::new("lock")).await.unwrap().unlock().await.unwrap();
     own.succeeds("follow promote --dry-run").await;
 
+    // This stream outlives the time in which every client may watch every key.
+    let ((requests, sent), connection) = (unbounded_channel(), &own.connections("alice")[0]);
+    requests.send(create_watch("quiet", "").into()).unwrap();
+    let mut responses = connection.stream("/etcdserverpb.Watch/Watch", sent).await.unwrap();
+    responses.message().await.unwrap();
     etcd.enable_users().await;
     assert!(alice.user_grant_role("alice", "root").await.is_err());
     until("alice has only her own rights", async || {
         alice.get("closed").await.is_err_and(|it| it.code() == Code::PermissionDenied)
     })
     .await;
-    put(&root, "closed", "hidden").await;
-    assert!(watch.changes().await.is_err());
+    requests.send(create_watch("closed", "").into()).unwrap();
+    if let Ok(Some(response)) = responses.message().await {
+        assert!(pb::WatchResponse::decode(response).unwrap().canceled);
+    }
 
     own.client("root").auth_disable().await.unwrap();
     put(&alice, "closed", "2").await;
