@@ -25,6 +25,7 @@ use crate::node::source::{FollowHost, SourceConnection, SourceResponses, unread_
 use crate::rpc::call::{Call, Caller, LongMessage, Method, Origin, Responses, Stage, status};
 use bytes::Bytes;
 use credentials::{Client, Relayed};
+use std::pin::pin;
 use std::sync::Arc;
 use tonic::Status;
 
@@ -94,15 +95,17 @@ fn unary(service: &Arc<Shared>, caller: &Caller, message: Bytes, call: Call) {
     let relayed = {
         let (service, message) = (Arc::clone(&service), message.clone());
         async move {
-            let relayed = relay_unary(host(&service, waits), target, &client, &message);
+            // Boxed late, because no budget counts this future while a call waits for its charge.
+            let relayed =
+                || Box::pin(relay_unary(host(&service, waits), target, &client, &message));
             if !waits {
                 let charge =
                     share.0.acquire(Resource::Results, unread_bytes(RELAY_WINDOW_BYTES)).await;
-                let response = relayed.await?;
+                let response = relayed().await?;
                 return Ok((response, Some(charge), client));
             }
             // A claim is the same if it is made again, so this cluster continues the wait.
-            let lasting = Arc::clone(&service).serve_lasting(share, Needs::NOTHING, relayed);
+            let lasting = Arc::clone(&service).serve_lasting(share, Needs::NOTHING, relayed());
             let response = tokio::select! {
                 response = lasting => response?,
                 () = streams::until_local(&service) => None,
@@ -133,7 +136,7 @@ async fn relay_unary(
     let send = || async move {
         let credentials = client.credentials(service, target).await?;
         let sent = credentials.authorized(service, name, message.clone()).await?;
-        let call = call_source(host, (target, client), &credentials, &sent);
+        let call = pin!(call_source(host, (target, client), &credentials, &sent));
         if target.is_login() {
             return logins::log_in(service, message.clone(), call).await;
         }
