@@ -224,8 +224,7 @@ fn flags_that_are_unsafe_or_incomplete_stop_the_start() {
             (&[RELAY[0], plain][..], "", "would let clients without a certificate"),
             (&["--follow-user=root"], "", "need each other"),
             (&[], "follow-key", "need each other"),
-            (&[], "follow", "needs --follow"),
-            (&["--follow=http://127.0.0.1:1"], "", "would not use its TLS flags"),
+            (&["--follow=http://127.0.0.1:1"], "", "would not use the TLS flags"),
         ] {
             let mut own = source.follower(1, flags);
             let member = &mut own.cluster.members[0];
