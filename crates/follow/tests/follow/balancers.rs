@@ -41,7 +41,7 @@ fn promotion_is_refused_if_leases_are_listed_by_a_member_that_serves_no_reads() 
             let refusal = world.order(1, order).await.unwrap().unwrap_err();
             assert!(refusal.to_string().contains("balancer"), "{refusal}");
         }
-        assert_eq!(world.cluster.following().attempts, 0, "the source was not fenced");
+        assert_eq!(world.follower().following().attempts, 0, "the source was not fenced");
     });
 }
 
@@ -51,7 +51,7 @@ fn lease_stays_if_only_a_lagging_member_lacks_it() {
         world.route.set(Route::Pinned("Snapshot"));
         world.inject(LAG_LAST_MEMBER, 60_000);
         grant(world, 7);
-        let has_lease = || world.cluster.committed.borrow().store.lease(LeaseId(7)).is_some();
+        let has_lease = || world.follower().committed.borrow().store.lease(LeaseId(7)).is_some();
         world.eventually("the lease is copied", has_lease).await;
         world.route.set(Route::Pinned("LeaseLeases"));
         sleep(ms(5000)).await;

@@ -1,6 +1,6 @@
-//! Clients of the follower's relay, and clients that have stayed at the source.
+//! Clients of a follower's relay, clients that have stayed at the source, and clients of a pair.
 
-use crate::cluster::Entry;
+use crate::cluster::{Entry, SIDES, Side};
 use crate::host::SimHost;
 use crate::machine::{Operation, Request};
 use crate::world::{World, ms};
@@ -36,14 +36,29 @@ impl World {
         })
     }
 
+    /// Starts a client that sends each request to any member of either cluster, and does not wait.
+    pub fn start_client_of_pair(self: &Rc<World>, pause_ms_max: u64) -> JoinHandle<()> {
+        let world = Rc::clone(self);
+        self.spawn(async move {
+            loop {
+                let host = SimHost::at(&world, world.pick(&SIDES), world.any_member());
+                let request = world.any_request(true);
+                if !host.own().down.is_running() {
+                    host.spawn(async move |host| serve_in_pair(&host, request).await);
+                }
+                let is_hurried = world.trap.borrow().is_cutting_over && !world.one_in(10);
+                sleep(ms(1 + world.below(if is_hurried { 8 } else { pause_ms_max }))).await;
+            }
+        })
+    }
+
     /// Sends a request to a member, and checks its acknowledgement.
     pub fn send(
         self: &Rc<World>,
         member: usize,
         request: Request,
     ) -> JoinHandle<Result<(), Status>> {
-        let host = SimHost::new(self, member);
-        self.spawn_at(member, async move {
+        SimHost::at(self, Side::B, member).spawn(async move |host| {
             let before = host.world.rules.borrow().acknowledged;
             let revision = serve(&host, &request).await?;
             host.world.check_acknowledgement(&request, revision, before);
@@ -82,7 +97,7 @@ impl World {
         Put { key, value: [id.to_string().as_bytes(), &padding].concat().into(), ..Put::default() }
     }
 
-    fn any_request(&self, adds_users: bool) -> Request {
+    pub fn any_request(&self, adds_users: bool) -> Request {
         let key = |n: u64| Bytes::from(format!("k{}", n % KEYS));
         let (n, id) = (self.below(KEYS), LeaseId(1 + self.below(LEASES) as i64));
         let delete = |key, range_end| DeleteRange { key, range_end, prev_kv: false };
@@ -129,4 +144,21 @@ async fn serve(host: &SimHost, request: &Request) -> Result<i64, Status> {
         host.world.reach("refused write succeeds locally");
     }
     Ok(revision)
+}
+
+/// Serves a request at a member of a pair, which relays it if its cluster has turned that on.
+async fn serve_in_pair(host: &SimHost, request: Request) -> Result<i64, Status> {
+    let commit = async |host: SimHost, request| host.commit(Entry::Client(request)).await?;
+    let send = || {
+        let request = request.clone();
+        host.at_opposite(host.world.any_member(), async move |it| commit(it, request).await)
+    };
+    let changes_users = matches!(request.operation, Operation::AddUser);
+    if follow::status(host).is_relaying
+        && let Some(revision) = follow::relay(host, changes_users, send).await?
+    {
+        host.world.reach("request is relayed to the successor");
+        return Ok(revision);
+    }
+    commit(host.clone(), request).await
 }

@@ -1,33 +1,57 @@
-//! The follower: a shared log, three members that apply it with delays, and their leadership.
+//! A Raft-KV cluster: a shared log, three members that apply it with delays, and their leadership.
 
 use crate::host::SimHost;
 use crate::machine::{Machine, Request};
-use crate::world::{World, ms};
+use crate::probes::Probes;
+use crate::world::{Timer, World, ms};
 use follow::State;
-use replica::{ClusterState, FeatureLevel, Following};
+use raft::NodeId;
+use replica::{ClusterState, FeatureLevel, Following, Members};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinHandle};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::sleep;
 use tonic::Status;
 use wire::log::follow_change::Step;
 
 pub const MEMBERS: usize = 3;
+pub const SIDES: [Side; 2] = [Side::A, Side::B];
+
+/// One of the two clusters. `B` begins as the follower, of `A` or else of the modelled source.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Side {
+    A,
+    #[default]
+    B,
+}
 
 #[derive(Debug)]
 pub enum Entry {
     Follow(Step),
     Client(Request),
+    /// Raises or clears the alarm NOSPACE.
+    NoSpace(bool),
 }
 
 pub struct Cluster {
+    pub id: Cell<u64>,
     pub members: [Member; MEMBERS],
     /// The state after all committed entries. The rules are checked on it.
     pub committed: RefCell<Machine>,
+    /// Counts restorations, which discard the requests in flight.
+    pub restorations: Cell<u64>,
+    /// Counts the events that have ended all tokens.
+    pub token_epoch: Cell<u64>,
+    /// Runs while the cluster denies the other one's logins.
+    pub denial: Timer,
+    /// Runs while no member has space for a temporary file.
+    pub full_disk: Timer,
     /// Each committed entry, with the revision and the state of following after it.
     log: RefCell<Vec<(Entry, i64, Following)>>,
+    /// The members with their client URLs.
+    listed: Members,
     appended: Notify,
 }
 
@@ -35,10 +59,20 @@ pub struct Member {
     /// The number of entries that it has applied.
     pub applied: Cell<usize>,
     pub published: RefCell<State>,
-    pub down_until: Cell<Instant>,
-    pub isolated_until: Cell<Instant>,
-    /// The time until which it applies nothing, although it is connected.
-    pub stalled_until: Cell<Instant>,
+    /// The URLs in its `--follow`.
+    pub flag: Cell<&'static [String]>,
+    pub probes: RefCell<Probes>,
+    /// Counts its starts, which close its connections.
+    pub starts: Cell<u64>,
+    pub down: Timer,
+    /// Runs while it does not reach its peers.
+    pub isolation: Timer,
+    /// Runs while it applies nothing, although it is connected.
+    pub stall: Timer,
+    /// Runs while its calls do not reach its source, or the other cluster.
+    pub partition: Timer,
+    /// Runs while the other cluster's calls do not reach it.
+    pub hiding: Timer,
     /// Whether it takes itself for the leader. A deposed one does so for a while.
     leads: Cell<bool>,
     machine: RefCell<Machine>,
@@ -47,11 +81,34 @@ pub struct Member {
     changed: Notify,
 }
 
+impl Side {
+    pub fn other(self) -> Side {
+        if self == Side::A { Side::B } else { Side::A }
+    }
+}
+
 impl Cluster {
-    pub fn new() -> Cluster {
-        let members = [(); MEMBERS].map(|()| Member::new());
-        let (committed, log) = (RefCell::new(Machine::new()), RefCell::default());
-        Cluster { members, committed, log, appended: Notify::new() }
+    pub fn new(side: Side) -> Cluster {
+        let listed = side.urls().iter().zip(1..).map(|(url, id)| replica::Member {
+            id: NodeId(id),
+            name: url.clone(),
+            peer_urls: Vec::new(),
+            client_urls: vec![url.clone()],
+            is_learner: false,
+        });
+        let listed = Members { all: listed.collect(), ..Members::default() };
+        Cluster {
+            id: Cell::new([0xa0, 0xb0][side as usize]),
+            members: [(); MEMBERS].map(|()| Member::new(&listed)),
+            committed: RefCell::new(Machine::new()),
+            restorations: Cell::new(0),
+            token_epoch: Cell::new(0),
+            denial: Timer::default(),
+            full_disk: Timer::default(),
+            log: RefCell::default(),
+            listed,
+            appended: Notify::new(),
+        }
     }
 
     pub fn len(&self) -> usize {
@@ -78,17 +135,26 @@ impl Cluster {
     pub fn leader(&self) -> Option<usize> {
         (0..MEMBERS).find(|it| self.members[*it].leads.get() && self.has_quorum_with(*it))
     }
+
+    pub fn end_tokens(&self) {
+        self.token_epoch.update(|it| it + 1);
+    }
 }
 
 impl Member {
-    fn new() -> Member {
+    fn new(listed: &Members) -> Member {
         let machine = Machine::new();
         Member {
             applied: Cell::new(0),
-            published: RefCell::new(state_of(&machine)),
-            down_until: Cell::new(Instant::now()),
-            isolated_until: Cell::new(Instant::now()),
-            stalled_until: Cell::new(Instant::now()),
+            published: RefCell::new(state_of(&machine, listed)),
+            flag: Cell::new(&[]),
+            probes: RefCell::default(),
+            starts: Cell::new(0),
+            down: Timer::default(),
+            isolation: Timer::default(),
+            stall: Timer::default(),
+            partition: Timer::default(),
+            hiding: Timer::default(),
             leads: Cell::new(false),
             machine: RefCell::new(machine),
             tasks: RefCell::default(),
@@ -108,94 +174,65 @@ impl Member {
         }
     }
 
-    fn is_connected(&self) -> bool {
-        Instant::now() >= self.down_until.get().max(self.isolated_until.get())
+    pub fn is_connected(&self) -> bool {
+        !self.down.is_running() && !self.isolation.is_running()
     }
 }
 
 impl World {
-    /// Starts all members, with member 0 as the leader.
-    pub fn start_follower(self: &Rc<World>) {
-        self.cluster.members[0].set_leads(true);
-        (0..MEMBERS).for_each(|member| self.restart(member));
-        self.spawn(Rc::clone(self).hold_elections());
+    /// Starts all members with these URLs in `--follow`, and with member 0 as the leader.
+    pub fn start_cluster(self: &Rc<World>, side: Side, flag: &'static [String]) {
+        self.cluster(side).members[0].set_leads(true);
+        self.restart_all(side, flag);
+        self.spawn(Rc::clone(self).hold_elections(side));
     }
 
-    /// Drops a member's tasks, and starts it again once it is no longer down.
-    pub fn restart(self: &Rc<World>, member: usize) {
-        self.cluster.members[member].tasks.take().iter().for_each(AbortHandle::abort);
-        self.spawn_at(member, Rc::clone(self).apply_log(member));
-        let host = SimHost::new(self, member);
-        self.spawn_at(member, async move { follow::guard(&host).await });
-        self.spawn_at(member, lead_when_elected(SimHost::new(self, member)));
-    }
-
-    /// Runs a task in a member's process, once that is up.
-    pub fn spawn_at<T: 'static>(
-        &self,
-        member: usize,
-        task: impl Future<Output = T> + 'static,
-    ) -> JoinHandle<T> {
-        let member = &self.cluster.members[member];
-        let up_at = member.down_until.get();
-        let handle = self.spawn(async move {
-            sleep_until(up_at).await;
-            task.await
-        });
-        let mut tasks = member.tasks.borrow_mut();
-        tasks.retain(|task| !task.is_finished());
-        tasks.push(handle.abort_handle());
-        handle
-    }
-
-    /// Appends an entry to the log. Returns the revision after it, or why it changed nothing.
-    pub fn commit(&self, entry: Entry) -> Result<i64, Status> {
-        let before = self.cluster.following();
-        let outcome = apply(&mut self.cluster.committed.borrow_mut(), &entry);
-        self.trace(format_args!("committed {:?}: {entry:?}", outcome.as_ref().ok()));
-        match &entry {
-            Entry::Follow(step) => self.check_step(step, outcome.is_ok(), &before),
-            Entry::Client(request) if outcome.is_ok() => self.note_applied(request),
-            Entry::Client(_) => {}
+    /// Restarts all members with these URLs in `--follow`.
+    pub fn restart_all(self: &Rc<World>, side: Side, flag: &'static [String]) {
+        for (index, member) in self.cluster(side).members.iter().enumerate() {
+            member.flag.set(flag);
+            SimHost::at(self, side, index).restart();
         }
-        let revision = self.cluster.committed.borrow().revision();
-        self.cluster.log.borrow_mut().push((entry, revision, self.cluster.following()));
-        self.cluster.appended.notify_waiters();
+    }
+
+    /// Replaces all members with new ones that begin with this state, and have no `--follow`.
+    pub fn replace_cluster(self: &Rc<World>, side: Side, founded: &Machine) {
+        let cluster = self.cluster(side);
+        cluster.restorations.update(|it| it + 1);
+        cluster.log.take();
+        cluster.committed.replace(founded.copy());
+        for member in &cluster.members {
+            member.applied.set(0);
+            member.published.replace(state_of(founded, &cluster.listed));
+            member.machine.replace(founded.copy());
+        }
+        self.restart_all(side, &[]);
+    }
+
+    /// Appends an entry to a log. Returns the revision after it, or why it changed nothing.
+    pub fn commit(&self, side: Side, entry: Entry) -> Result<i64, Status> {
+        let cluster = self.cluster(side);
+        let before = cluster.following();
+        let outcome = cluster.committed.borrow_mut().apply(&entry);
+        self.trace(format_args!("{side:?} committed {:?}: {entry:?}", outcome.as_ref().ok()));
+        match &entry {
+            Entry::Client(request) if outcome.is_ok() => self.note_applied(request),
+            Entry::Follow(step) if !self.has_pair() => {
+                self.check_step(step, outcome.is_ok(), &before)
+            }
+            _ => {}
+        }
+        if self.has_pair() && outcome.is_ok() {
+            self.check_entry(side, &entry, &before);
+        }
+        let revision = cluster.committed.borrow().revision();
+        cluster.log.borrow_mut().push((entry, revision, cluster.following()));
+        cluster.appended.notify_waiters();
         outcome
     }
 
-    async fn apply_log(self: Rc<World>, index: usize) {
-        let (cluster, member) = (&self.cluster, &self.cluster.members[index]);
-        loop {
-            while member.applied.get() == cluster.len() {
-                cluster.appended.notified().await;
-            }
-            let len = cluster.len();
-            let is_slow = self.below(100) < self.mishap_percent.get();
-            let delay = ms(1 + self.below(if is_slow { 1000 } else { 2 }));
-            sleep_until(member.stalled_until.get().max(Instant::now() + delay)).await;
-            while !member.is_connected() {
-                sleep_until(member.down_until.get().max(member.isolated_until.get())).await;
-            }
-            let mut machine = member.machine.borrow_mut();
-            for (entry, revision, following) in &cluster.log.borrow()[member.applied.get()..len] {
-                let _ = apply(&mut machine, entry);
-                let (own, committed) =
-                    ((machine.revision(), &machine.following), (*revision, following));
-                assert_eq!(own, committed, "members agree, whenever they sweep");
-            }
-            if self.one_in(3) {
-                machine.store.sweep(self.pick(&[1, usize::MAX]));
-            }
-            self.check_member(&machine);
-            member.applied.set(len);
-            member.published.replace(state_of(&machine));
-            member.changed.notify_waiters();
-        }
-    }
-
-    async fn hold_elections(self: Rc<World>) {
-        let cluster = &self.cluster;
+    async fn hold_elections(self: Rc<World>, side: Side) {
+        let cluster = self.cluster(side);
         loop {
             sleep(ms(400)).await;
             for (index, member) in cluster.members.iter().enumerate() {
@@ -206,7 +243,7 @@ impl World {
             }
             let candidate = self.any_member();
             if cluster.leader().is_none() && cluster.has_quorum_with(candidate) {
-                self.trace(format_args!("member {candidate} leads"));
+                self.trace(format_args!("{side:?}{candidate} leads"));
                 cluster.members[candidate].set_leads(true);
             }
         }
@@ -217,31 +254,87 @@ impl World {
     }
 }
 
-async fn lead_when_elected(host: SimHost) {
-    let member = &host.world.cluster.members[host.member];
-    loop {
-        member.until(|| member.leads.get()).await;
-        tokio::select! {
-            biased;
-            () = member.until(|| !member.leads.get()) => {}
-            never = follow::lead(&host, &|_, _, _| {}) => match never {},
+impl SimHost {
+    /// Drops this member's tasks, and starts it again once it is no longer down.
+    pub fn restart(&self) {
+        let own = self.own();
+        own.tasks.take().iter().for_each(AbortHandle::abort);
+        own.starts.update(|it| it + 1);
+        own.probes.take();
+        self.spawn(SimHost::apply_log);
+        self.spawn(SimHost::lead_when_elected);
+        self.spawn(async |host| follow::guard(&host).await);
+        if self.world.has_pair() {
+            self.spawn(SimHost::probe_source);
+        }
+        self.world.source_changed.notify_waiters();
+    }
+
+    /// Runs a task in this member's process, once that is up.
+    pub fn spawn<T: 'static>(
+        &self,
+        task: impl AsyncFnOnce(SimHost) -> T + 'static,
+    ) -> JoinHandle<T> {
+        let host = self.clone();
+        let handle = self.world.spawn(async move {
+            host.own().down.ended().await;
+            task(host).await
+        });
+        let mut tasks = self.own().tasks.borrow_mut();
+        tasks.retain(|task| !task.is_finished());
+        tasks.push(handle.abort_handle());
+        handle
+    }
+
+    async fn apply_log(self) {
+        let (world, cluster, member) = (&self.world, self.cluster(), self.own());
+        loop {
+            while member.applied.get() == cluster.len() {
+                cluster.appended.notified().await;
+            }
+            let len = cluster.len();
+            let is_slow = world.below(100) < world.mishap_percent.get();
+            sleep(ms(1 + world.below(if is_slow { 1000 } else { 2 }))).await;
+            member.stall.ended().await;
+            member.isolation.ended().await;
+            let mut machine = member.machine.borrow_mut();
+            for (entry, revision, following) in &cluster.log.borrow()[member.applied.get()..len] {
+                let _ = machine.apply(entry);
+                let (own, committed) =
+                    ((machine.revision(), &machine.following), (*revision, following));
+                assert_eq!(own, committed, "members agree, whenever they sweep");
+            }
+            if world.one_in(3) {
+                machine.store.sweep(world.pick(&[1, usize::MAX]));
+            }
+            crate::rules::check_member(&machine, &cluster.committed.borrow());
+            member.applied.set(len);
+            member.published.replace(state_of(&machine, &cluster.listed));
+            member.changed.notify_waiters();
+            if world.has_pair() {
+                world.source_changed.notify_waiters();
+            }
+        }
+    }
+
+    async fn lead_when_elected(self) {
+        let member = self.own();
+        loop {
+            member.until(|| member.leads.get()).await;
+            tokio::select! {
+                biased;
+                () = member.until(|| !member.leads.get()) => {}
+                never = follow::lead(&self, &|_, _, _| {}) => match never {},
+            }
         }
     }
 }
 
-fn apply(machine: &mut Machine, entry: &Entry) -> Result<i64, Status> {
-    match entry {
-        Entry::Follow(step) if machine.follow(step) => Ok(machine.revision()),
-        Entry::Follow(_) => Err(Status::aborted("void")),
-        Entry::Client(request) => machine.execute(request),
-    }
-}
-
-fn state_of(machine: &Machine) -> State {
+fn state_of(machine: &Machine, members: &Members) -> State {
     let cluster = ClusterState {
-        feature_level: FeatureLevel::FOLLOWING,
-        members: Default::default(),
-        alarms: Default::default(),
+        feature_level: FeatureLevel::LATEST,
+        members: members.clone(),
+        alarms: machine.alarms.clone(),
         auth: Arc::clone(&machine.auth),
         times: Default::default(),
         archived: Default::default(),

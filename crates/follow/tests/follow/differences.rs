@@ -38,7 +38,7 @@ fn verify_finds_a_changed_value() {
 fn leader_finds_a_changed_value_without_verify() {
     simulate(async |world| {
         change_a_value(world);
-        let is_found = || !world.cluster.following().difference.is_empty();
+        let is_found = || !world.follower().following().difference.is_empty();
         world.eventually("the difference is found", is_found).await;
     });
 }

@@ -1,8 +1,16 @@
 //! The faults of both clusters, and the trap that injects one into an operation.
 
-use crate::cluster::MEMBERS;
+use crate::cluster::{Entry, MEMBERS, Side};
+use crate::host::SimHost;
 use crate::world::{World, ms};
 use std::rc::{Rc, Weak};
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+/// A status reports a copy that only lags after half a minute, which the rules do not wait for.
+const STALL_MAX: Duration = Duration::from_secs(6);
+/// The interactions of one instant that a trap counts. Further ones are calls of the same kind.
+const CONCURRENT_MAX: u64 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
@@ -10,12 +18,27 @@ pub enum Fault {
     /// The member loses its peers, but still reaches the source.
     Isolation(usize),
     QuorumLoss,
+    /// All members crash.
+    Outage,
+    /// The member applies nothing, although it is connected.
+    Stall(usize),
     LeaderChange,
+    /// Restarts the modelled source.
     SourceRestart,
-    /// This member of the source applies nothing, unless a linearizable read makes it.
+    /// This member of the modelled source applies nothing, unless a linearizable read makes it.
     SourceLag(usize),
     /// The member cannot reach the source.
     Partition(usize),
+    /// No member can reach the other cluster, whose own calls still arrive.
+    OneWayPartition,
+    /// The other cluster cannot reach the member.
+    Hiding(usize),
+    /// No member has space for a temporary file.
+    FullDisk,
+    /// The cluster has the alarm NOSPACE.
+    NoSpace,
+    /// The password with which the other cluster logs in is changed, and later changed back.
+    Denial,
     /// An operator's next request takes effect long after it has failed.
     LateRequest,
     /// Somebody lifts all fences of the source by hand.
@@ -32,6 +55,10 @@ pub struct Trap {
     /// Whether only the interactions of the cutover count.
     pub awaits_cutover: bool,
     pub delays_request: bool,
+    /// The cluster at which the fault strikes.
+    pub side: Side,
+    /// The time of the last interaction, and the number of interactions at that time.
+    last: Option<(Instant, u64)>,
     world: Weak<World>,
 }
 
@@ -48,33 +75,61 @@ impl World {
         self.pick(&[20, 600, 600, 3500, 6000])
     }
 
+    /// Injects a fault at the follower of the modelled source.
     pub fn inject(self: &Rc<World>, fault: Fault, milliseconds: u64) {
-        self.trace(format_args!("{fault:?} for {milliseconds} ms"));
-        let members = &self.cluster.members;
-        let end = || self.disturb(ms(milliseconds));
+        self.inject_at(Side::B, fault, milliseconds);
+    }
+
+    pub fn inject_at(self: &Rc<World>, side: Side, fault: Fault, milliseconds: u64) {
+        self.trace(format_args!("{fault:?} at {side:?} for {milliseconds} ms"));
+        let (cluster, end) = (self.cluster(side), self.disturb(ms(milliseconds)));
+        let members = &cluster.members;
+        let crash = |member: usize| {
+            members[member].down.extend(end);
+            members[member].set_leads(false);
+            SimHost::at(self, side, member).restart();
+        };
         match fault {
-            Fault::Crash(member) => {
-                members[member].down_until.set(end());
-                members[member].set_leads(false);
-                self.restart(member);
+            Fault::Crash(member) => crash(member),
+            Fault::Outage => (0..MEMBERS).for_each(crash),
+            Fault::Isolation(member) => members[member].isolation.extend(end),
+            Fault::QuorumLoss => members.iter().for_each(|it| it.isolation.extend(end)),
+            Fault::Stall(member) => {
+                members[member].stall.extend(end.min(Instant::now() + STALL_MAX))
             }
-            Fault::Isolation(member) => members[member].isolated_until.set(end()),
-            Fault::QuorumLoss => members.iter().for_each(|it| it.isolated_until.set(end())),
             Fault::LeaderChange => {
-                let old = self.cluster.leader().unwrap_or_default();
+                let old = cluster.leader().unwrap_or_default();
                 members[old].set_leads(false);
                 members[(old + 1 + self.below(2) as usize) % MEMBERS].set_leads(true);
             }
             Fault::SourceRestart => {
-                let mut source = self.source.borrow_mut();
-                (source.starts, source.unreachable_until) = (source.starts + 1, [end(); MEMBERS]);
+                self.source.borrow_mut().starts += 1;
+                members.iter().for_each(|it| it.partition.set(end));
             }
-            Fault::SourceLag(member) => self.source.borrow_mut().lag(member, end()),
-            Fault::Partition(member) => self.source.borrow_mut().unreachable_until[member] = end(),
+            Fault::SourceLag(member) => self.source.borrow_mut().lag(member, end),
+            Fault::Partition(member) => members[member].partition.extend(end),
+            Fault::OneWayPartition => members.iter().for_each(|it| it.partition.extend(end)),
+            Fault::Hiding(member) => members[member].hiding.extend(end),
+            Fault::FullDisk => cluster.full_disk.extend(end),
+            Fault::NoSpace => self.raise_no_space(side, end),
+            Fault::Denial => {
+                cluster.end_tokens();
+                cluster.denial.extend(end);
+            }
             Fault::LateRequest => self.trap.borrow_mut().delays_request = true,
             Fault::Disarm => self.disarm(),
         }
+        self.note_changes(&[Instant::now(), end]);
         self.source_changed.notify_waiters();
+    }
+
+    fn raise_no_space(self: &Rc<World>, side: Side, end: Instant) {
+        self.commit(side, Entry::NoSpace(true)).unwrap();
+        let world = Rc::clone(self);
+        self.spawn(async move {
+            sleep_until(end).await;
+            world.commit(side, Entry::NoSpace(false)).unwrap();
+        });
     }
 
     /// Injects a fault after so many further interactions of operators.
@@ -87,12 +142,20 @@ impl World {
     pub fn interact(&self, is_operator: bool) {
         let mut trap = self.trap.borrow_mut();
         let counts = is_operator && (trap.is_cutting_over || !trap.awaits_cutover);
+        if counts {
+            let (at, earlier) =
+                trap.last.filter(|(at, _)| *at == Instant::now()).unwrap_or((Instant::now(), 0));
+            trap.last = Some((at, earlier + 1));
+            if earlier >= CONCURRENT_MAX {
+                return;
+            }
+        }
         match trap.armed.as_mut().filter(|_| counts) {
             Some(&mut (0, fault, milliseconds)) => {
                 trap.armed = None;
-                let world = trap.world.upgrade().unwrap();
+                let (world, side) = (trap.world.upgrade().unwrap(), trap.side);
                 drop(trap);
-                world.inject(fault, milliseconds);
+                world.inject_at(side, fault, milliseconds);
             }
             Some((remaining, ..)) => *remaining -= 1,
             None => {}

@@ -1,25 +1,25 @@
 //! The traits of the crate `follow`, implemented on the simulated world.
 
-use crate::cluster::Entry;
+use crate::cluster::{self, Cluster, Entry, Side};
 use crate::connection::SimConnection;
 use crate::world::{World, ms};
 use bytes::Bytes;
-use follow::{Host, Member, Scratch, State};
+use follow::{Contact, Host, Member, Scratch, Settings, State};
 use prost::Message as _;
-use replica::RequestKind;
+use replica::{Following, RequestKind};
 use std::io;
 use std::rc::Rc;
-use std::sync::{LazyLock, Mutex};
+use std::sync::Mutex;
 use tokio::time::timeout;
-use tonic::Status;
+use tonic::{Code, Status};
+use wire::checkpoint::RequestSizes;
 use wire::log::FollowChange;
 
-static URLS: LazyLock<[String; 2]> = LazyLock::new(|| ["first", "second"].map(String::from));
-
-/// A member of the follower.
+/// A member of either cluster.
 #[derive(Clone)]
 pub struct SimHost {
     pub world: Rc<World>,
+    pub side: Side,
     pub member: usize,
     /// Whether it runs an operator's request, whose interactions a trap counts.
     pub is_operator: bool,
@@ -30,21 +30,41 @@ pub struct SimHost {
 pub struct MemoryFile(Mutex<Vec<u8>>);
 
 impl SimHost {
-    pub fn new(world: &Rc<World>, member: usize) -> SimHost {
-        SimHost { world: Rc::clone(world), member, is_operator: false }
+    pub fn at(world: &Rc<World>, side: Side, member: usize) -> SimHost {
+        SimHost { world: Rc::clone(world), side, member, is_operator: false }
+    }
+
+    pub fn cluster(&self) -> &Cluster {
+        self.world.cluster(self.side)
+    }
+
+    pub fn own(&self) -> &cluster::Member {
+        &self.cluster().members[self.member]
+    }
+
+    /// Returns a member of the other cluster.
+    pub fn opposite(&self, member: usize) -> SimHost {
+        SimHost::at(&self.world, self.side.other(), member)
+    }
+
+    /// Returns whether the cluster follows another, or is about to because of this member's flag.
+    pub fn needs_source(&self) -> bool {
+        let state = self.own().published.borrow();
+        let is_unused = || state.following().is_unused(&state.store, &state.cluster.auth);
+        state.following().follows() || !self.urls().is_empty() && is_unused()
     }
 
     /// Commits an entry, and waits until this member has applied it. Returns the revision after
     /// it, or the reason why it changed nothing.
     pub async fn commit(&self, entry: Entry) -> Result<Result<i64, Status>, Status> {
-        let append = |world: &World| (world.commit(entry), world.cluster.len());
+        let append = |host: &SimHost| (host.world.commit(host.side, entry), host.cluster().len());
         let (outcome, len) = self.at_quorum(append).await?;
         self.reach(len).await.map(|()| outcome)
     }
 
     /// Waits until this member has applied so many entries.
     async fn reach(&self, len: usize) -> Result<(), Status> {
-        let member = &self.world.cluster.members[self.member];
+        let member = self.own();
         let applied = timeout(ms(7000), member.until(|| member.applied.get() >= len));
         applied.await.map_err(|_| Status::unavailable("the member is behind"))
     }
@@ -52,23 +72,26 @@ impl SimHost {
 
 impl Member for SimHost {
     fn state(&self) -> State {
-        self.world.cluster.members[self.member].published.borrow().clone()
+        self.own().published.borrow().clone()
     }
 
     async fn until(&self, holds: impl Fn(&State) -> bool) -> State {
-        let member = &self.world.cluster.members[self.member];
+        let member = self.own();
         member.until(|| holds(&member.published.borrow())).await;
         self.state()
     }
 
     async fn catch_up(&self) -> Result<(), Status> {
-        self.reach(self.at_quorum(|world| world.cluster.len()).await?).await
+        self.reach(self.at_quorum(|host| host.cluster().len()).await?).await
     }
 
     async fn propose(&self, kind: RequestKind, request: Bytes) -> Result<bool, Status> {
-        assert_eq!(kind, RequestKind::Follow, "the source has no quotas or rates");
         let step = FollowChange::decode(request).unwrap().step.unwrap();
-        Ok(self.commit(Entry::Follow(step)).await?.is_ok())
+        assert_eq!(kind, Following::kind_of(&step), "the source has no quotas or rates");
+        match self.commit(Entry::Follow(step)).await? {
+            Err(status) if status.code() != Code::Aborted => Err(status),
+            outcome => Ok(outcome.is_ok()),
+        }
     }
 }
 
@@ -77,20 +100,20 @@ impl Host for SimHost {
     type Scratch = MemoryFile;
 
     fn cluster_id(&self) -> u64 {
-        0xf0
+        self.cluster().id.get()
     }
 
     fn urls(&self) -> &[String] {
-        &*URLS
+        self.own().flag.get()
     }
 
-    fn settings(&self) -> follow::Settings {
-        let limits = wire::checkpoint::RequestSizes { bytes: u64::MAX, txn_ops: u64::MAX };
-        follow::Settings { limits, ..Default::default() }
+    fn settings(&self) -> Settings {
+        let limits = RequestSizes { bytes: u64::MAX, txn_ops: u64::MAX };
+        Settings { can_relay: true, may_log_in_anywhere: true, limits, ..Settings::default() }
     }
 
-    fn contact(&self) -> follow::Contact {
-        follow::Contact::default()
+    fn contact(&self) -> Contact {
+        if self.world.has_pair() { self.probed_contact() } else { Contact::default() }
     }
 
     fn has_relayed(&self, _: u64) -> bool {
@@ -98,11 +121,14 @@ impl Host for SimHost {
     }
 
     async fn connect(&self, url: &str) -> Result<SimConnection, Status> {
-        let member = URLS.iter().position(|it| it == url).unwrap();
-        Ok(SimConnection { host: self.clone(), member })
+        Ok(SimConnection::new(self, url))
     }
 
     fn scratch(&self, bytes: u64) -> io::Result<MemoryFile> {
+        if self.cluster().full_disk.is_running() {
+            self.world.reach("no space for a temporary file");
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         // Only the spool does not know the length of its file.
         if bytes == 0 {
             self.world.reach("events are spooled to a file");

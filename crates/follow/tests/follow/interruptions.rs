@@ -68,7 +68,7 @@ async fn interrupt(world: &Rc<World>, trap: (u64, Fault, u64)) -> bool {
     let has_struck = world.trap.borrow().armed.is_none();
     assert!(has_struck || matches!(result, Ok(Ok(_))), "without a fault it succeeds: {result:?}");
     world.settle().await;
-    if has_struck && world.cluster.following().is_primary() {
+    if has_struck && world.follower().following().is_primary() {
         world.reach("promoted in spite of the fault");
     }
     world.complete().await;

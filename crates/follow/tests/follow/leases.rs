@@ -22,7 +22,7 @@ fn lease_that_is_granted_again_gets_its_new_ttl() {
                 grant(id, ttl);
             }
             let is_refreshed = || {
-                let own = world.cluster.committed.borrow();
+                let own = world.follower().committed.borrow();
                 ids.clone().all(|id| own.store.lease(id).is_some_and(|it| it.ttl == ttl))
             };
             world.eventually("all leases have the new TTL", is_refreshed).await;

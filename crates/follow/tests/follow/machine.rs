@@ -1,7 +1,9 @@
 //! The replicated state of either cluster, and the requests of clients.
 
+use crate::cluster::Entry;
 use proto::authpb;
-use replica::{Auth, Following};
+use raft::NodeId;
+use replica::{Alarm, AlarmCause, Alarms, Auth, Following};
 use std::sync::Arc;
 use store::{Command, Store};
 use tonic::Status;
@@ -26,6 +28,7 @@ pub struct Machine {
     pub store: Store,
     pub auth: Arc<Auth>,
     pub following: Following,
+    pub alarms: Alarms,
 }
 
 pub fn user_name(request: u64) -> String {
@@ -34,11 +37,45 @@ pub fn user_name(request: u64) -> String {
 
 impl Machine {
     pub fn new() -> Machine {
-        Machine { store: Store::new(), auth: Arc::default(), following: Following::default() }
+        Machine::founded(Store::new(), Arc::default(), 0)
+    }
+
+    /// Returns the state of a cluster that begins with the data of this generation.
+    pub fn founded(store: Store, auth: Arc<Auth>, generation: i64) -> Machine {
+        Machine {
+            store,
+            auth,
+            following: Following::restored(generation),
+            alarms: Alarms::default(),
+        }
+    }
+
+    pub fn copy(&self) -> Machine {
+        let (following, alarms) = (self.following.clone(), self.alarms.clone());
+        Machine { store: self.store.copy(), auth: Arc::clone(&self.auth), following, alarms }
     }
 
     pub fn revision(&self) -> i64 {
         self.store.revision().0
+    }
+
+    /// Returns the revision after an entry, or why it changed nothing. A void step is `Aborted`.
+    pub fn apply(&mut self, entry: &Entry) -> Result<i64, Status> {
+        match entry {
+            Entry::Follow(Step::Copy(batch))
+                if !self.alarms.is_empty() && batch.versions.iter().any(|it| it.version != 0) =>
+            {
+                return Err(no_space());
+            }
+            Entry::Follow(step) if self.follow(step) => {}
+            Entry::Follow(_) => return Err(Status::aborted("void")),
+            Entry::Client(request) => return self.execute(request),
+            Entry::NoSpace(is_raised) => {
+                let alarm = is_raised.then(|| Alarm::new(NodeId(1), AlarmCause::Quota));
+                self.alarms = alarm.into_iter().collect();
+            }
+        }
+        Ok(self.revision())
     }
 
     /// Applies a step of following. Returns false if it is void.
@@ -53,6 +90,9 @@ impl Machine {
         }
         match &request.operation {
             Operation::Read => {}
+            Operation::Write(command) if self.alarms.refusal(command).is_some() => {
+                return Err(no_space());
+            }
             Operation::Write(command) => {
                 let applied = self.store.apply_unanswered(command);
                 applied.map_err(|refusal| Status::invalid_argument(refusal.to_string()))?;
@@ -71,4 +111,8 @@ impl Machine {
         }
         Ok(self.revision())
     }
+}
+
+fn no_space() -> Status {
+    Status::resource_exhausted("etcdserver: mvcc: database space exceeded")
 }

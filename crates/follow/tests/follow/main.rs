@@ -1,4 +1,5 @@
-//! A deterministic simulation of a source, a follower of three members, clients and operators.
+//! A deterministic simulation of following, with clients and operators. A cluster of three members
+//! follows a modelled source, or, in [`life`], two such clusters follow each other in turn.
 //!
 //! Stores, snapshots and the replicated rules are real. Consensus and the network are models.
 //! `RAFT_KV_SEED` is the first seed, and `RAFT_KV_RUNS` the number of seeds of each test.
@@ -17,9 +18,11 @@ mod fields;
 mod host;
 mod interruptions;
 mod leases;
+mod life;
 mod machine;
 mod network;
 mod operators;
+mod probes;
 mod random_runs;
 mod rules;
 mod service;

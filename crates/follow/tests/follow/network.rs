@@ -21,34 +21,60 @@ enum Fate {
 }
 
 impl SimHost {
-    /// Has the source execute a request, unless it is restored first.
+    /// Has the modelled source execute a request, unless it is restored first.
     pub async fn at_source<T: 'static>(
         &self,
         effect: impl FnOnce(&World) -> Result<T, Status> + 'static,
     ) -> Result<T, Status> {
         let restorations = self.world.source.borrow().restorations;
-        let is_reachable =
-            |host: &SimHost| host.world.source.borrow().is_reachable_from(host.member);
-        let effect = move |world: &World| {
-            let is_same = world.source.borrow().restorations == restorations;
-            if is_same { effect(world) } else { Err(Status::unavailable("the source has stopped")) }
+        let effect = async move |host: &SimHost| {
+            let is_same = host.world.source.borrow().restorations == restorations;
+            if is_same { effect(&host.world) } else { Err(stopped()) }
         };
-        self.exchange(is_reachable, effect).await?
+        self.exchange(|host| !host.own().partition.is_running(), effect).await?
     }
 
-    /// Has the follower's quorum execute a request.
+    /// Has a member of the other cluster execute a request, unless it restarts first.
+    pub async fn at_opposite<T: 'static>(
+        &self,
+        member: usize,
+        effect: impl AsyncFnOnce(SimHost) -> Result<T, Status> + 'static,
+    ) -> Result<T, Status> {
+        let server = self.opposite(member);
+        let starts = server.own().starts.get();
+        let effect = async move |_: &SimHost| {
+            if server.own().starts.get() != starts {
+                return Err(stopped());
+            }
+            server.spawn(effect).await.unwrap_or_else(|_| Err(stopped()))
+        };
+        self.exchange(move |host| host.reaches(member), effect).await?
+    }
+
+    /// Returns whether this member's calls arrive at a member of the other cluster.
+    pub fn reaches(&self, member: usize) -> bool {
+        let server = &self.world.cluster(self.side.other()).members[member];
+        ![&self.own().partition, &server.hiding, &server.down].iter().any(|it| it.is_running())
+    }
+
+    /// Has this cluster's quorum execute a request, unless the cluster is restored first.
     pub async fn at_quorum<T: 'static>(
         &self,
-        effect: impl FnOnce(&World) -> T + 'static,
+        effect: impl FnOnce(&SimHost) -> T + 'static,
     ) -> Result<T, Status> {
-        self.exchange(|host| host.world.cluster.has_quorum_with(host.member), effect).await
+        let restorations = self.cluster().restorations.get();
+        let effect = async move |host: &SimHost| {
+            let is_same = host.cluster().restorations.get() == restorations;
+            if is_same { Ok(effect(host)) } else { Err(stopped()) }
+        };
+        self.exchange(|host| host.cluster().has_quorum_with(host.member), effect).await?
     }
 
     /// Sends a request. It travels in a task of its own, so it outlives a caller that is dropped.
     async fn exchange<T: 'static>(
         &self,
-        is_reachable: fn(&SimHost) -> bool,
-        effect: impl FnOnce(&World) -> T + 'static,
+        is_reachable: impl Fn(&SimHost) -> bool + Copy + 'static,
+        effect: impl AsyncFnOnce(&SimHost) -> T + 'static,
     ) -> Result<T, Status> {
         let (world, (sender, receiver)) = (&self.world, oneshot::channel());
         world.interact(self.is_operator);
@@ -64,7 +90,7 @@ impl SimHost {
                 sleep_until(arrival).await;
                 // A request may have passed a link just before that broke.
                 if is_reachable(&host) || world.one_in(2) {
-                    let _ = sender.send(effect(&world));
+                    let _ = sender.send(effect(&host).await);
                     world.interact_after_effect(host.is_operator);
                 }
             });
@@ -93,4 +119,8 @@ impl SimHost {
             Fate::Prompt
         }
     }
+}
+
+pub fn stopped() -> Status {
+    Status::unavailable("the server has stopped")
 }

@@ -1,11 +1,11 @@
 //! The operators' commands, and the procedures that consist of them.
 
-use crate::cluster::Entry;
+use crate::cluster::{Entry, Side};
 use crate::host::SimHost;
 use crate::machine::Operation;
 use crate::world::{World, ms};
 use follow::Error;
-use proto::follow::RunRequest;
+use proto::follow::{FenceRequest, RunRequest, State};
 use std::rc::Rc;
 use std::time::Duration;
 use store::Command;
@@ -20,45 +20,93 @@ pub enum Order {
     Promote,
     DryRun,
     TakeOver,
+    ForcedTakeOver,
     Resume,
+    Start,
+    /// Names the other cluster's URLs.
+    StartWithUrls,
+    Restart,
+    RestartWithUrls,
+    Stop,
+    RelayOff,
+    Fence,
+    Unfence,
+}
+
+impl SimHost {
+    /// Runs a command at this member. A crash of the member cancels it.
+    pub fn order(&self, order: Order) -> JoinHandle<Result<String, Error>> {
+        let running = Rc::clone(&self.world.orders);
+        SimHost { is_operator: true, ..self.clone() }.spawn(async move |host| {
+            let (world, _running) = (&*host.world, running);
+            world.trace(format_args!("{order:?} at {:?}{}", host.side, host.member));
+            let before = world.before_order();
+            world.note_order(host.side, order);
+            let result = host.execute(order).await;
+            world.trace(format_args!("{order:?} at {:?}{}: {result:?}", host.side, host.member));
+            world.trap.borrow_mut().is_cutting_over &= order != Order::Promote;
+            if !world.has_pair() {
+                world.check_result(order, &result, before);
+            }
+            result
+        })
+    }
+
+    /// Makes the calls that the command line makes.
+    async fn execute(&self, order: Order) -> Result<String, Error> {
+        use proto::follow::Operation::*;
+        let mut request = RunRequest::default();
+        (request.is_dry_run, request.is_forced) =
+            (order == Order::DryRun, order == Order::ForcedTakeOver);
+        if matches!(order, Order::StartWithUrls | Order::RestartWithUrls) {
+            request.urls = self.side.other().urls().to_vec();
+        }
+        request.set_operation(match order {
+            Order::Verify => Verify,
+            Order::Promote | Order::DryRun => Promote,
+            Order::TakeOver | Order::ForcedTakeOver => PromoteWithoutSource,
+            Order::Resume => Resume,
+            Order::Start | Order::StartWithUrls => Start,
+            Order::Restart | Order::RestartWithUrls => Restart,
+            Order::Stop => Stop,
+            Order::RelayOff => RelayOff,
+            Order::Fence => return self.set_operators_fence(true).await,
+            Order::Unfence => match follow::status(self) {
+                status if status.state() != State::Fenced => {
+                    return Err(Error::Obstacle("not fenced".into()));
+                }
+                status if status.fences == [0] => return self.set_operators_fence(false).await,
+                _ => PromoteWithoutSource,
+            },
+        });
+        let progress = |step, _, _| {
+            self.world.trap.borrow_mut().is_cutting_over |= step == follow::CUTTING_OVER;
+        };
+        follow::operate(self, &request, &progress).await
+    }
+
+    async fn set_operators_fence(&self, is_raised: bool) -> Result<String, Error> {
+        let mut request = FenceRequest::default();
+        request.lifts = !is_raised;
+        let served = follow::serve_fence(self, request, false).await;
+        served.map(|()| String::new()).map_err(|status| Error::Obstacle(status.message().into()))
+    }
 }
 
 impl World {
-    /// Runs a command at a member, and checks its result. A crash of that member cancels it.
+    /// Runs a command at a member of the modelled source's follower, and checks its result.
     pub fn order(
         self: &Rc<World>,
         member: usize,
         order: Order,
     ) -> JoinHandle<Result<String, Error>> {
-        let host = SimHost { is_operator: true, ..SimHost::new(self, member) };
-        let running = Rc::clone(&self.orders);
-        self.spawn_at(member, async move {
-            let (world, _running) = (&*host.world, running);
-            world.trace(format_args!("{order:?} at member {member}"));
-            let before = world.before_order();
-            let progress = |step, _, _| {
-                world.trap.borrow_mut().is_cutting_over |= step == follow::CUTTING_OVER;
-            };
-            let mut request = RunRequest::default();
-            request.is_dry_run = order == Order::DryRun;
-            request.set_operation(match order {
-                Order::Verify => proto::follow::Operation::Verify,
-                Order::Promote | Order::DryRun => proto::follow::Operation::Promote,
-                Order::TakeOver => proto::follow::Operation::PromoteWithoutSource,
-                Order::Resume => proto::follow::Operation::Resume,
-            });
-            let result = follow::operate(&host, &request, &progress).await;
-            world.trace(format_args!("{order:?} at member {member}: {result:?}"));
-            world.trap.borrow_mut().is_cutting_over &= order != Order::Promote;
-            world.check_result(order, &result, before);
-            result
-        })
+        SimHost::at(self, Side::B, member).order(order)
     }
 
     /// Takes the way back: fences the promoted cluster, and restores the source from its data.
     pub fn go_back(&self) {
-        self.commit(Entry::Follow(Step::Fence(0))).unwrap();
-        let (own, mut source) = (self.cluster.committed.borrow(), self.source.borrow_mut());
+        self.commit(Side::B, Entry::Follow(Step::Fence(0))).unwrap();
+        let (own, mut source) = (self.follower().committed.borrow(), self.source.borrow_mut());
         source.restore(own.store.copy(), own.auth.clone());
         source.cluster_id += self.below(2);
         self.rules.borrow_mut().begin_era(&own);
@@ -72,12 +120,12 @@ impl World {
 
     /// Waits until an entry leaves the follower with a partial copy. Returns false after the limit.
     pub async fn until_partial(&self, limit: Duration) -> bool {
-        let partial = self.cluster.until(|following| following.is_copying());
+        let partial = self.follower().until(|following| following.is_copying());
         timeout(limit, partial).await.is_ok()
     }
 
     /// Ends all mishaps, and waits for the commands that are still running.
-    async fn finish_orders(&self) {
+    pub async fn finish_orders(&self) {
         self.mishap_percent.set(0);
         self.trap.take();
         self.eventually("all commands have ended", || Rc::strong_count(&self.orders) == 1).await;
@@ -88,8 +136,8 @@ impl World {
         self.finish_orders().await;
         sleep_until(self.quiet_at.get() + ms(5)).await;
         self.eventually("a promotion is completed and fenced, or undone and not fenced", || {
-            let (following, fences) = (self.cluster.following(), self.source.borrow().fences());
-            self.cluster.leader().is_some()
+            let (following, fences) = (self.follower().following(), self.source.borrow().fences());
+            self.follower().leader().is_some()
                 && match following.phase() {
                     Phase::Primary if following.was_source_lost => true,
                     Phase::Primary => following.source != 0 && !fences.is_empty(),
@@ -103,7 +151,7 @@ impl World {
 
     /// Promotes a settled follower unless it is primary, and checks that it accepts a write.
     pub async fn complete(self: &Rc<World>) {
-        if self.cluster.following().follows() {
+        if self.follower().following().follows() {
             // The leader may take up to 7 s to notice a lost request or a broken watch.
             let deadline = Instant::now() + ms(10_000);
             while let Err(error) = self.order(self.any_member(), Order::Promote).await.unwrap() {
@@ -112,14 +160,14 @@ impl World {
                 sleep(ms(1000)).await;
             }
         }
-        if self.cluster.following().is_primary() {
+        if self.follower().following().is_primary() {
             let put = self.request(Operation::Write(Command::Put(self.put("last".into()))));
             self.send(self.any_member(), put).await.unwrap().unwrap();
         }
     }
 
     fn is_current(&self) -> bool {
-        let (own, source) = (self.cluster.committed.borrow(), self.source.borrow());
+        let (own, source) = (self.follower().committed.borrow(), self.source.borrow());
         own.following.source != 0
             && own.following.partial.is_none()
             && own.following.obstacle.is_empty()

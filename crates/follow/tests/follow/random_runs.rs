@@ -66,12 +66,12 @@ fn simulate(seed: u64, reached: &mut Reached) {
 }
 
 async fn episode(world: &Rc<World>) {
-    let (following, member) = (world.cluster.following(), world.any_member());
+    let (following, member) = (world.follower().following(), world.any_member());
     let fault = world.pick(&World::faults_at(&[world.any_member()]));
     if following.is_primary() && following.source != 0 && world.one_in(2) {
         world.go_back();
     }
-    if world.cluster.following().phase() == Phase::Fenced {
+    if world.follower().following().phase() == Phase::Fenced {
         let _ = world.order(member, Order::Resume).await;
         return;
     }
@@ -106,7 +106,7 @@ async fn outage(world: &Rc<World>) {
     world.write_at_source(world.below(12));
     world.compact_source(world.pick(&[0, 0, 1, 3]));
     if world.one_in(2) && world.until_partial(ms(3000)).await {
-        let leader = world.cluster.leader().unwrap_or_default();
+        let leader = world.follower().leader().unwrap_or_default();
         let faults = [Fault::Crash(leader), Fault::Isolation(leader), Fault::LeaderChange];
         world.inject(world.pick(&faults), 500);
         if world.one_in(6) {

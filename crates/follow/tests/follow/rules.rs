@@ -1,4 +1,4 @@
-//! The properties that every run must have.
+//! The properties of every run with the modelled source.
 
 use crate::machine::{Machine, Operation, Request, user_name};
 use crate::operators::Order;
@@ -76,7 +76,7 @@ impl World {
     }
 
     pub fn check_single_primary(&self) {
-        let following = self.cluster.following();
+        let following = self.follower().following();
         let is_promoted = following.is_primary() && following.source != 0;
         if is_promoted && !self.rules.borrow().may_diverge(&following) {
             let source = self.source.borrow();
@@ -88,7 +88,7 @@ impl World {
 
     /// Checks a response with this revision. `before` is from the time at which it was requested.
     pub fn check_acknowledgement(&self, request: &Request, revision: i64, before: Acknowledged) {
-        let (mut rules, own) = (self.rules.borrow_mut(), self.cluster.committed.borrow());
+        let (mut rules, own) = (self.rules.borrow_mut(), self.follower().committed.borrow());
         if before.era != rules.acknowledged.era || rules.may_diverge(&own.following) {
             return;
         }
@@ -108,7 +108,7 @@ impl World {
     pub fn check_step(&self, step: &Step, is_applied: bool, before: &Following) {
         self.count_step(step, is_applied, before);
         self.check_single_primary();
-        let own = self.cluster.committed.borrow();
+        let own = self.follower().committed.borrow();
         let difference = &own.following.difference;
         if self.rules.borrow().expects_difference {
             return;
@@ -130,23 +130,13 @@ impl World {
         }
     }
 
-    /// Compares a member with the committed state, if it is as far. Unlike that state, it sweeps.
-    pub fn check_member(&self, member: &Machine) {
-        let committed = self.cluster.committed.borrow();
-        let position = |it: &Machine| (it.revision(), it.following.partial, it.following.jumps);
-        if member.following.partial.is_none() && position(member) == position(&committed) {
-            let (own, committed) = (member.store.as_view(), committed.store.as_view());
-            assert!(keys(own, 0) == keys(committed, 0), "members have the same keys");
-        }
-    }
-
     pub fn before_order(&self) -> BeforeOrder {
         let users = self.source.borrow().machine.auth.revision();
         BeforeOrder(self.rules.borrow().acknowledged.era, users)
     }
 
     pub fn check_result(&self, order: Order, result: &Result<String, Error>, before: BeforeOrder) {
-        let (rules, own) = (self.rules.borrow(), self.cluster.committed.borrow());
+        let (rules, own) = (self.rules.borrow(), self.follower().committed.borrow());
         let BeforeOrder(era, users) = before;
         if era != rules.acknowledged.era || rules.expects_difference {
             return;
@@ -217,7 +207,7 @@ impl World {
     }
 
     fn count_step(&self, step: &Step, is_applied: bool, before: &Following) {
-        let after = self.cluster.following();
+        let after = self.follower().following();
         let has_whole_state = self.rules.borrow().whole_revision > 0;
         let was_promoting = before.phase() == Phase::Promoting;
         self.reach(match step {
@@ -238,6 +228,15 @@ impl World {
             Step::TakeOver(_) => "taken over",
             _ => return,
         });
+    }
+}
+
+/// Compares a member with the committed state, if it is as far. Unlike that state, it sweeps.
+pub fn check_member(member: &Machine, committed: &Machine) {
+    let position = |it: &Machine| (it.revision(), it.following.partial, it.following.jumps);
+    if member.following.partial.is_none() && position(member) == position(committed) {
+        let (own, committed) = (member.store.as_view(), committed.store.as_view());
+        assert!(keys(own, 0) == keys(committed, 0), "members have the same keys");
     }
 }
 

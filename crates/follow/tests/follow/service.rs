@@ -1,8 +1,10 @@
-//! The source's responses to the follower's unary calls.
+//! The responses to a follower's unary calls, of the modelled source and of a cluster's members.
 
+use crate::host::SimHost;
 use crate::source::{Release, Source};
 use crate::world::World;
 use bytes::Bytes;
+use follow::{Host as _, Member as _};
 use prost::Message;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{self as pb, AlarmType};
@@ -68,12 +70,49 @@ impl World {
                 if is_linearizable(method, &request)
                     && (method, release) != ("AuthStatus", Release::Etcd34)
                 {
-                    source.catch_up(member);
+                    source.catch_up(member, &self.source_changed);
                 }
                 source.responder(member).read(method, request)?
             }
         };
         Ok(response.into())
+    }
+}
+
+impl SimHost {
+    /// Executes a call of the other cluster.
+    pub async fn serve(&self, path: &str, request: Bytes) -> Result<Bytes, Status> {
+        let response = match path.rsplit('/').next().unwrap() {
+            "Status" => {
+                // A member without a quorum reports its status too.
+                let _ = self.catch_up().await;
+                follow::status(self).encode_to_vec()
+            }
+            "Fence" => {
+                follow::serve_fence(self, decode(request), true).await.map(|()| Vec::new())?
+            }
+            "Alarm" | "QuotaList" | "RatesList" => Vec::new(),
+            method => {
+                if is_linearizable(method, &request) {
+                    self.catch_up().await?;
+                    if self.needs_source() && self.contact().failure.is_some() {
+                        return Err(Status::unavailable("a standby's read needs its source"));
+                    }
+                }
+                self.responder()?.read(method, request)?
+            }
+        };
+        Ok(response.into())
+    }
+
+    /// Returns this member's state, unless it is in the middle of a copy.
+    pub fn responder(&self) -> Result<Responder, Status> {
+        let follow::State { cluster, store } = self.state();
+        if cluster.following.partial.is_some() {
+            return Err(Status::unavailable("the source is being copied"));
+        }
+        let (cluster_id, auth) = (self.cluster_id(), Arc::clone(&cluster.auth));
+        Ok(Responder { release: Release::RaftKv, cluster_id, member: self.member, store, auth })
     }
 }
 

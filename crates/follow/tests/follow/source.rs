@@ -1,13 +1,16 @@
-//! The state of the source: a store, its fences, and the record of its past.
+//! The modelled source, which stands for etcd or a Raft-KV: a store, its fences, and the record of its past.
 
-use crate::cluster::MEMBERS;
+use crate::cluster::{MEMBERS, Side};
+use crate::connection::SOURCE_URLS;
 use crate::machine::{Machine, Operation, Request};
 use crate::service::Responder;
 use crate::world::World;
-use replica::{Auth, Following};
+use replica::Auth;
 use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::sync::Arc;
 use store::{Command, Store, Version, View};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tonic::Status;
 use wire::log::follow_change::Step;
@@ -35,8 +38,6 @@ pub struct Source {
     pub starts: u64,
     /// Counts restorations, which also discard the requests in flight.
     pub restorations: u64,
-    /// The time until which each member of the follower cannot reach the source.
-    pub unreachable_until: [Instant; MEMBERS],
     /// The member ids of etcd's CORRUPT alarms.
     alarms: BTreeSet<u64>,
     /// The state at which each member has paused, and the time at which it catches up.
@@ -53,14 +54,9 @@ impl Source {
             past_users: vec![Arc::default()],
             starts: 0,
             restorations: 0,
-            unreachable_until: [Instant::now(); MEMBERS],
             alarms: BTreeSet::new(),
             lags: Default::default(),
         }
-    }
-
-    pub fn is_reachable_from(&self, member: usize) -> bool {
-        Instant::now() >= self.unreachable_until[member]
     }
 
     pub fn fences(&self) -> Vec<u64> {
@@ -73,8 +69,10 @@ impl Source {
     }
 
     /// Ends a member's lag, as a linearizable read does.
-    pub fn catch_up(&mut self, member: usize) {
-        self.lags[member] = None;
+    pub fn catch_up(&mut self, member: usize, changed: &Notify) {
+        if self.lags[member].take().is_some() {
+            changed.notify_waiters();
+        }
     }
 
     /// Returns the state from which a member serves the calls that need no consensus.
@@ -94,7 +92,7 @@ impl Source {
     /// Replaces the data, as a restore from a snapshot does.
     pub fn restore(&mut self, store: Store, auth: Arc<Auth>) {
         (self.past, self.past_users) = (store.copy(), vec![Arc::clone(&auth)]);
-        self.machine = Machine { store, auth, following: Following::default() };
+        self.machine = Machine::founded(store, auth, 0);
         self.alarms.clear();
         self.lags = Default::default();
         self.starts += 1;
@@ -121,6 +119,17 @@ impl Source {
 }
 
 impl World {
+    /// Starts the cluster that follows the modelled source.
+    pub fn start_follower(self: &Rc<World>) {
+        self.start_cluster(Side::B, &*SOURCE_URLS);
+    }
+
+    /// Returns the time at which a member of the source catches up, if it lags.
+    pub fn source_lag_end(&self, member: usize) -> Option<Instant> {
+        let until = self.source.borrow().lags[member].as_ref().map(|(_, until)| *until);
+        until.filter(|until| Instant::now() < *until)
+    }
+
     /// Executes a client's request at the source.
     pub fn execute_at_source(&self, request: &Request) -> Result<i64, Status> {
         let revision = self.source.borrow_mut().execute(request)?;
@@ -140,7 +149,7 @@ impl World {
             (_, false) => source.alarms.remove(&id),
         };
         drop(source);
-        if is_raised && self.cluster.following().has_given_up(id) {
+        if is_raised && self.follower().following().has_given_up(id) {
             self.reach("fence arrives after its abort");
         }
         self.check_single_primary();

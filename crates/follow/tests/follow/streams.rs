@@ -1,5 +1,6 @@
 //! The source's watches and snapshots.
 
+use crate::connection::invalid_token;
 use crate::host::SimHost;
 use crate::service::{Responder, decode, key_value};
 use crate::source::{Release, rebuilt};
@@ -13,17 +14,27 @@ use proto::mvccpb::{self, event::EventType};
 use snapshot::Encoder;
 use std::collections::VecDeque;
 use store::{Change, Revision};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout_at};
 use tonic::Status;
 
 const PAGE_BYTES: usize = 512;
 
 pub struct SimStream {
     host: SimHost,
-    /// The count of the source's starts when the stream was opened.
-    starts: u64,
+    /// The member of the source that serves it.
+    member: usize,
+    /// The continuity when the stream was opened.
+    opened_in: Continuity,
     pending: VecDeque<Piece>,
     watch: Option<Watch>,
+}
+
+/// The counts of the events that end a member's streams.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Continuity {
+    starts: u64,
+    jumps: u64,
+    token_epoch: u64,
 }
 
 struct Watch {
@@ -32,26 +43,61 @@ struct Watch {
 }
 
 impl SimStream {
-    pub fn open(host: SimHost, member: usize, path: &str, request: Bytes) -> SimStream {
-        let (starts, mut pending) = (host.world.source.borrow().starts, VecDeque::new());
+    pub fn open(
+        host: SimHost,
+        member: usize,
+        path: &str,
+        request: Bytes,
+    ) -> Result<SimStream, Status> {
+        let (opened_in, pending) = Default::default();
+        let mut stream = SimStream { host, member, opened_in, pending, watch: None };
+        stream.opened_in = stream.continuity();
         if path.ends_with("/Snapshot") {
-            pending.extend(snapshot(&host.world.source.borrow().responder(member)));
-            return SimStream { host, starts, pending, watch: None };
+            stream.pending.extend(snapshot(&stream.responder()?));
+            return Ok(stream);
         }
         let Some(RequestUnion::CreateRequest(create)) =
             decode::<WatchRequest>(request).request_union
         else {
             panic!("a watch begins with its creation")
         };
-        pending.push_back(piece(&WatchResponse { created: true, ..Default::default() }, true));
+        stream
+            .pending
+            .push_back(piece(&WatchResponse { created: true, ..Default::default() }, true));
         let start_revision = create.start_revision;
-        let watch = Some(Watch { start_revision, next_revision: start_revision });
-        SimStream { host, starts, pending, watch }
+        stream.watch = Some(Watch { start_revision, next_revision: start_revision });
+        Ok(stream)
     }
 
-    fn is_broken(&self) -> bool {
-        let source = self.host.world.source.borrow();
-        source.starts != self.starts || !source.is_reachable_from(self.host.member)
+    fn responder(&self) -> Result<Responder, Status> {
+        if self.host.world.has_pair() {
+            return self.host.opposite(self.member).responder();
+        }
+        Ok(self.host.world.source.borrow().responder(self.member))
+    }
+
+    fn continuity(&self) -> Continuity {
+        if !self.host.world.has_pair() {
+            return Continuity {
+                starts: self.host.world.source.borrow().starts,
+                ..Default::default()
+            };
+        }
+        let server = self.host.opposite(self.member);
+        let jumps = server.own().published.borrow().following().jumps;
+        let token_epoch = server.cluster().token_epoch.get();
+        Continuity { starts: server.own().starts.get(), jumps, token_epoch }
+    }
+
+    fn failure(&self) -> Option<Status> {
+        let (host, continuity) = (&self.host, self.continuity());
+        if continuity.token_epoch != self.opened_in.token_epoch {
+            return Some(invalid_token());
+        }
+        // A follower's streams require a leader.
+        let has_leader = host.world.cluster(host.side.other()).has_quorum_with(self.member);
+        let is_intact = continuity == self.opened_in && host.reaches(self.member) && has_leader;
+        (!is_intact).then(|| Status::unavailable("the stream was reset"))
     }
 }
 
@@ -63,18 +109,22 @@ impl Stream for SimStream {
             // A stall lets a compaction overtake the watch.
             let is_stalled = world.below(100) < world.mishap_percent.get();
             sleep(ms(1 + world.below(if is_stalled { 2000 } else { 2 }))).await;
-            if self.is_broken() {
+            if let Some(failure) = self.failure() {
                 sleep(ms(world.pick(&[0, 0, 3000]))).await;
-                return Err(Status::unavailable("the stream was reset"));
+                return Err(failure);
             }
             if let Some(piece) = self.pending.pop_front() {
                 return Ok(Some(piece));
             }
+            let source = self.responder();
             let Some(watch) = &mut self.watch else { return Ok(None) };
-            if watch.next_revision > world.source.borrow().machine.revision() {
-                world.source_changed.notified().await;
+            let source = source?;
+            if watch.next_revision <= source.store.revision().0 {
+                self.pending = watch.next_response(world, &source);
+            } else if let Some(until) = world.source_lag_end(self.member) {
+                let _ = timeout_at(until, world.source_changed.notified()).await;
             } else {
-                self.pending = watch.next_response(world);
+                world.source_changed.notified().await;
             }
         }
     }
@@ -82,9 +132,8 @@ impl Stream for SimStream {
 
 impl Watch {
     /// Returns the pieces of a response with some whole revisions, or of the cancellation.
-    fn next_response(&mut self, world: &World) -> VecDeque<Piece> {
-        let source = world.source.borrow();
-        let store = source.machine.store.as_view();
+    fn next_response(&mut self, world: &World, source: &Responder) -> VecDeque<Piece> {
+        let store = &source.store;
         let Ok(changes) = store.changes(Revision(self.next_revision)) else {
             self.next_revision = i64::MAX;
             let compact_revision = store.compacted();

@@ -47,8 +47,8 @@ fn takeover_during_a_second_copy_keeps_the_last_whole_state() {
 /// Waits until the second copy has so many entries and keys, or until the follower is current.
 async fn until_copied(world: &World, entries_min: u64, keys_min: u64) {
     let (entries, last) = (Cell::new(0), world.source.borrow().machine.revision());
-    let copied = world.cluster.until(|following| {
-        let own = world.cluster.committed.borrow();
+    let copied = world.follower().until(|following| {
+        let own = world.follower().committed.borrow();
         entries.set(entries.get() + u64::from(following.partial.is_some()));
         entries.get() >= entries_min && own.store.as_view().keys() >= keys_min
             || following.partial.is_none() && own.revision() == last

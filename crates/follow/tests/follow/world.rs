@@ -1,8 +1,9 @@
 //! One run: both clusters, the random numbers, and the tasks on a paused clock.
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, SIDES, Side};
 use crate::connection::Route;
 use crate::faults::Trap;
+use crate::life::Life;
 use crate::rules::Rules;
 use crate::source::{Release, Source};
 use splitmix64::{SplitMix64, count_from_env};
@@ -13,7 +14,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, LocalSet};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// The simulated time in which an awaited condition must come to hold.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -23,7 +24,8 @@ pub struct World {
     pub source: RefCell<Source>,
     pub source_changed: Notify,
     pub route: Cell<Route>,
-    pub cluster: Cluster,
+    /// The record of the life of two clusters. Without it, only `B` runs, and follows `source`.
+    pub life: RefCell<Option<Life>>,
     pub rules: RefCell<Rules>,
     pub trap: RefCell<Trap>,
     /// The share of requests that are delayed or lost.
@@ -34,6 +36,7 @@ pub struct World {
     pub long_values: Cell<u64>,
     /// Each running command of an operator holds a clone.
     pub orders: Rc<()>,
+    clusters: [Cluster; 2],
     random: RefCell<SplitMix64>,
     reached: RefCell<Reached>,
     began: Instant,
@@ -44,6 +47,10 @@ pub struct World {
 /// The number of times that runs have reached each state of interest.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Reached(BTreeMap<&'static str, u64>);
+
+/// The end of a fault.
+#[derive(Default)]
+pub struct Timer(Cell<Option<Instant>>);
 
 /// Fails the run if its task panics, which tokio would only report to the task's handle.
 struct PanicGuard(Rc<Notify>);
@@ -85,7 +92,8 @@ impl World {
             source: RefCell::new(Source::new(release)),
             source_changed: Notify::new(),
             route: Cell::new(Route::Direct),
-            cluster: Cluster::new(),
+            life: RefCell::new(None),
+            clusters: SIDES.map(Cluster::new),
             rules: RefCell::default(),
             trap: RefCell::default(),
             mishap_percent: Cell::new(0),
@@ -98,6 +106,20 @@ impl World {
             is_traced: count_from_env("RAFT_KV_TRACE", 0) != 0,
             panicked: Rc::default(),
         }
+    }
+
+    pub fn cluster(&self, side: Side) -> &Cluster {
+        &self.clusters[side as usize]
+    }
+
+    /// Returns the cluster that follows the modelled source.
+    pub fn follower(&self) -> &Cluster {
+        self.cluster(Side::B)
+    }
+
+    /// Returns whether both clusters run, and follow each other.
+    pub fn has_pair(&self) -> bool {
+        self.life.borrow().is_some()
     }
 
     pub fn below(&self, bound: u64) -> u64 {
@@ -132,7 +154,8 @@ impl World {
         let began = Instant::now();
         while !holds() {
             let waited = began.elapsed();
-            assert!(waited < WAIT_TIMEOUT, "not reached: {what}; {:?}", self.cluster.following());
+            let states = || SIDES.map(|side| self.cluster(side).following());
+            assert!(waited < WAIT_TIMEOUT, "not reached: {what}; {:?}", states());
             sleep(ms(10).max(waited / 4)).await;
         }
     }
@@ -150,6 +173,27 @@ impl World {
                 self.began.elapsed().as_millis(),
                 text = text.to_string()
             );
+        }
+    }
+}
+
+impl Timer {
+    pub fn set(&self, end: Instant) {
+        self.0.set(Some(end));
+    }
+
+    /// Runs until a time, unless it runs longer already.
+    pub fn extend(&self, end: Instant) {
+        self.0.set(self.0.get().max(Some(end)));
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.0.get().is_some_and(|end| Instant::now() < end)
+    }
+
+    pub async fn ended(&self) {
+        while let Some(end) = self.0.get().filter(|_| self.is_running()) {
+            sleep_until(end).await;
         }
     }
 }

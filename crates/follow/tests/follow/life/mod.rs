@@ -1,0 +1,85 @@
+//! The life of two clusters: any sequence of switchovers, failovers, returns, restores and faults.
+//!
+//! `episodes` chooses the events. `entries` checks each committed entry, `monitor` checks the
+//! states that have lasted for a while, and `recovery` follows the advice of `follow status`.
+
+mod entries;
+mod episodes;
+mod history;
+mod monitor;
+mod recovery;
+
+use crate::cluster::Side;
+use crate::machine::Machine;
+use crate::operators::Order;
+use crate::world::World;
+use history::History;
+use std::cell::RefMut;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The facts that the rules know, without asking either cluster.
+#[derive(Default)]
+pub struct Life {
+    /// The cluster that was promoted last; `None` if a restore has replaced it since.
+    newest: Option<Side>,
+    /// Whether both clusters may accept writes: one was promoted without the other or restored,
+    /// and neither has yielded since.
+    may_overlap: bool,
+    /// Whether an operator has restored or promoted a cluster since the last cutover began.
+    is_cutover_overruled: bool,
+    /// The past and future times at which a fault or a cluster's role changes.
+    changes: Vec<Instant>,
+    /// The time of the last restore, while the two clusters may still differ because of it.
+    restored_at: Option<Instant>,
+    sides: [Record; 2],
+}
+
+/// The facts about one cluster.
+#[derive(Default)]
+struct Record {
+    history: History,
+    backups: Vec<Backup>,
+    /// The id of the cluster from which it was promoted, until it follows, stops or is restored.
+    predecessor: Option<u64>,
+    /// The commands since it last became primary.
+    orders: Vec<Order>,
+}
+
+struct Backup {
+    machine: Machine,
+    history: History,
+}
+
+impl Life {
+    fn side(&mut self, side: Side) -> &mut Record {
+        &mut self.sides[side as usize]
+    }
+}
+
+impl World {
+    fn life(&self) -> RefMut<'_, Life> {
+        RefMut::map(self.life.borrow_mut(), |life| life.as_mut().unwrap())
+    }
+
+    /// Notes the times at which a fault or a role changes.
+    pub fn note_changes(&self, times: &[Instant]) {
+        self.life.borrow_mut().iter_mut().for_each(|life| life.changes.extend(times));
+    }
+
+    pub fn note_order(&self, side: Side, order: Order) {
+        self.life.borrow_mut().iter_mut().for_each(|life| life.side(side).orders.push(order));
+    }
+
+    /// Returns whether no fault and no role has changed, and no request has met a mishap, for so long.
+    fn is_steady_for(&self, duration: Duration) -> bool {
+        let is_recent = |at: &Instant| *at <= Instant::now() && at.elapsed() < duration;
+        self.mishap_percent.get() == 0 && !self.life().changes.iter().any(is_recent)
+    }
+
+    /// Returns whether a cluster with data is primary.
+    fn accepts_writes(&self, side: Side) -> bool {
+        let Machine { store, auth, following, .. } = &*self.cluster(side).committed.borrow();
+        following.is_primary() && !following.is_unused(store.as_view(), auth)
+    }
+}
