@@ -94,7 +94,10 @@ pub(crate) async fn promote<H: Host>(
 
 /// Waits until the old primary follows this cluster or has failed to, and describes that.
 async fn reversal(source: &Source<impl Connection>) -> Option<String> {
-    while source.kind == Kind::RaftKv {
+    if source.kind != Kind::RaftKv {
+        return None;
+    }
+    loop {
         let status = source.follow_status().await.ok().filter(|it| it.session != 0)?;
         if status.state() != State::Fenced {
             let relays = if status.is_relaying { ", and relays its clients" } else { "" };
@@ -111,7 +114,6 @@ async fn reversal(source: &Source<impl Connection>) -> Option<String> {
         }
         sleep(REVERSAL_POLL).await;
     }
-    None
 }
 
 /// Fails unless all URLs of the flag respond, or all of the last command. An etcd member that is down
