@@ -78,10 +78,15 @@ impl Cluster {
         let has_failed = has_failed && !self.lags(id) && !self.installs_now(id);
         // With room for one value, a member applies a put per checkpoint, and may fall behind a leader
         // that has more. If the leader falls behind so, the writes of all members queue.
+        let is_behind = self.oracle.seen(id).is_some_and(|it| it.applied < it.commit);
+        let has_queued = asked.fingerprint.is_some() && self.requests.leader_behind_at > asked.at;
         let is_overloaded = self.scenario.members.has_small_caches
-            && matches!(reply, Reply::TimedOut)
-            && (self.oracle.seen(id).is_some_and(|it| it.applied < it.commit)
-                || asked.fingerprint.is_some() && self.requests.leader_behind_at > asked.at);
+            && match reply {
+                Reply::TimedOut => is_behind || has_queued,
+                // The reply to a write that the leader had not admitted at its deadline.
+                Reply::NoLeader => has_queued && leader_changed.is_none(),
+                _ => false,
+            };
         let has_failed = has_failed && !is_overloaded;
         // A write that hung when the faults ended may last longer.
         let quiet_from = self.faults.disturbed_until + self.scenario.members.election();

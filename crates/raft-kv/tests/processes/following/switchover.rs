@@ -76,7 +76,7 @@ fn primary_that_returns_after_a_switchover_and_a_failover_steps_down() {
         put(&first.bob(), "key-a", "newer").await;
         second.start();
         second.until_obstacle("has taken this one's place at revision 2").await;
-        assert_prints(&second.run("get key-a").await, false, &["fenced"]);
+        assert_prints(&second.run("get key-a --command-timeout=1s").await, false, &["fenced"]);
         assert_prints(&second.run("follow unfence --yes").await, false, &["the source responds"]);
         put(&first.bob(), "key-a", "newest").await;
 
