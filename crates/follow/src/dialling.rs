@@ -6,7 +6,7 @@ use crate::source::{CALL_TIMEOUT, Kind, Source, implemented, probe, timed_out};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use proto::etcdserverpb::RangeResponse;
-use proto::follow::State;
+use proto::follow::{State, StatusResponse};
 use std::time::Duration;
 use tokio::time::timeout;
 use tonic::Status;
@@ -78,9 +78,7 @@ impl<C: Connection> Source<C> {
 
     async fn identify(&mut self) -> Result<(), Status> {
         if let Some(status) = implemented(self.status_call().await)? {
-            let is_primary = [State::Primary, State::Promoted, State::Fenced].map(i32::from);
-            (self.cluster, self.is_standby) =
-                (status.cluster_id, !is_primary.contains(&status.state));
+            (self.cluster, self.is_standby) = (status.cluster_id, is_standby(&status));
         } else {
             let progress = self.call::<()>("/raftkv.members.v1.Members/Progress", ()).await;
             self.kind = implemented(progress)?.map_or(Kind::Etcd, |()| Kind::OldRaftKv);
@@ -105,11 +103,18 @@ impl<C: Connection> Source<C> {
     /// [`Cause::Replaced`] or [`Cause::Standby`].
     pub fn require(&self, cluster: u64) -> Result<(), Error> {
         self.require_id(cluster)?;
-        if self.is_standby {
-            return Err(Error::Source(Cause::Standby, "it follows another cluster itself".into()));
-        }
-        Ok(())
+        if self.is_standby { Err(standby()) } else { Ok(()) }
     }
+}
+
+/// Returns whether a status is that of a cluster which follows another.
+pub(crate) fn is_standby(status: &StatusResponse) -> bool {
+    ![State::Primary, State::Promoted, State::Fenced].map(i32::from).contains(&status.state)
+}
+
+/// Returns the reason why such a cluster is no source.
+pub(crate) fn standby() -> Error {
+    Error::Source(Cause::Standby, "it follows another cluster itself".to_owned())
 }
 
 /// Returns one error for all URLs, which is the same in any order of the attempts.

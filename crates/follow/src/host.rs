@@ -59,6 +59,9 @@ pub trait Host: Member {
     /// Returns the findings of its probes of the source, and of the other members' probes.
     fn contact(&self) -> Contact;
 
+    /// Keeps the result of its last look at the old source, for [`Contact::old_source_failure`].
+    fn note_old_source(&self, failure: Option<Error>);
+
     /// Returns whether it has recently relayed a request with this [key](crate::key_hash) or
     /// [lease](crate::lease_hash).
     fn has_relayed(&self, hash: u64) -> bool;
@@ -103,6 +106,8 @@ pub struct Contact {
     pub source_kind: Option<Kind>,
     /// The client URLs that the source advertises.
     pub source_client_urls: Vec<String>,
+    /// After a promotion: the reason why the last look at the old source has failed.
+    pub old_source_failure: Option<Error>,
     /// Whether this member has a leader.
     pub has_quorum: bool,
     /// Whether the leader has reported that it does not reach the source.

@@ -16,18 +16,19 @@ pub(crate) async fn refuse_lower_limits(host: &impl Host) -> Result<(), Error> {
     let (state, own) = (host.state(), host.settings().limits);
     let (relayed, stored) =
         (state.following().relayed.unwrap_or_default(), longest_put(state).await);
-    let (found, flag, needed) = if relayed.txn_ops > own.txn_ops {
-        ("a relayed transaction", "max-txn-ops", relayed.txn_ops)
-    } else if relayed.bytes > own.bytes {
-        ("a relayed request", "max-request-bytes", relayed.bytes.max(stored + ENVELOPE_BYTES))
-    } else if stored > own.bytes {
-        ("a copied value", "max-request-bytes", stored + ENVELOPE_BYTES)
-    } else {
+    let bytes = relayed.bytes.max(if stored > own.bytes { stored + ENVELOPE_BYTES } else { 0 });
+    let limits =
+        [("max-txn-ops", relayed.txn_ops, own.txn_ops), ("max-request-bytes", bytes, own.bytes)];
+    let exceeded = limits.into_iter().filter(|(_, needed, own)| needed > own);
+    let flags: Vec<_> = exceeded.map(|(flag, needed, _)| format!("--{flag}={needed}")).collect();
+    if flags.is_empty() {
         return Ok(());
-    };
+    }
     Err(Error::Obstacle(format!(
-        "{found} exceeds this cluster's --{flag}, so such a write would fail after the promotion. \
-         Restart all members with the source's value, at least --{flag}={needed}; --force promotes anyway"
+        "a relayed request or a copied value exceeds this cluster's limits, so such a write would fail \
+         after the promotion. Restart all members with the source's limits, at least {}; --force \
+         promotes anyway",
+        flags.join(" and ")
     )))
 }
 

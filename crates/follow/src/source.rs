@@ -1,5 +1,6 @@
 //! The calls at one member of the source.
 
+use crate::dialling::{is_standby, standby};
 use crate::error::Error;
 use crate::host::{Connection, Stream as _};
 use bytes::Bytes;
@@ -180,7 +181,9 @@ impl<C: Connection> Source<C> {
     /// Returns the ids of the fences.
     pub(crate) async fn fences(&self) -> Result<Vec<u64>, Error> {
         if self.kind == Kind::RaftKv {
-            return Ok(self.follow_status().await?.fences);
+            let status = self.follow_status().await?;
+            // It may have become one since the connection began.
+            return if is_standby(&status) { Err(standby()) } else { Ok(status.fences) };
         }
         let corrupt =
             self.alarms().await?.into_iter().filter(|it| it.alarm() == AlarmType::Corrupt);

@@ -88,6 +88,15 @@ fn obstacles(
         following.difference.is_empty() && (following.follows() || !status.source_urls.is_empty());
     all.extend(Some(following.obstacle.clone()).filter(|it| is_current && !it.is_empty()));
     if !needs_source(host, state) {
+        let may_serve = |it: &&Error| {
+            matches!(it.cause(), Some(Cause::Replaced | Cause::Refused | Cause::Denied))
+        };
+        all.extend(contact.old_source_failure.as_ref().filter(may_serve).map(|error| {
+            format!(
+                "a server at the old source's address may accept writes, and cannot be fenced: \
+                 {error}. Run `raft-kv follow fence` there, or else `raft-kv follow stop` here"
+            )
+        }));
         return all;
     }
     if following.is_stopped {
@@ -203,7 +212,8 @@ fn next_step_when_fenced(
         }
         Some(_) => {
             "keep this cluster's own writes with `raft-kv snapshot save`, and then run `raft-kv \
-             follow restart`, which discards them"
+             follow restart`, which discards them. If this cluster's data is the better one, run \
+             `raft-kv follow promote --source-lost --force`"
         }
     }
 }

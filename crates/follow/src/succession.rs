@@ -63,18 +63,24 @@ pub(crate) async fn watch_old_source(host: &impl Host) -> Infallible {
         let following = &cluster.following;
         connections += 1;
         let watched = async {
-            let is_old_source = |source: &Source<_>| source.require_id(following.source);
+            let is_old_source = |source: &Source<_>| match source.require_id(following.source) {
+                // The old machines may have become a standby with another id.
+                Err(_) if source.is_standby => source.require(0),
+                checked => checked,
+            };
             let looked: Result<Infallible, Error> = async {
                 let source =
                     Source::first_of(host, &urls(host), connections, is_old_source).await?;
                 loop {
                     look_at(host, &source, following.session).await?;
+                    host.note_old_source(None);
                     sleep(FENCE_PAUSE).await;
                 }
             }
             .await;
             // A failure is usual, because the old source may be gone for ever.
             let Err(error) = looked;
+            host.note_old_source(Some(error.clone()));
             sleep(if error.is_denial() { DENIED_PAUSE } else { FENCE_PAUSE }).await;
         };
         let has_changed = |state: &State| {
@@ -84,7 +90,7 @@ pub(crate) async fn watch_old_source(host: &impl Host) -> Infallible {
         };
         tokio::select! {
             biased;
-            _ = host.until(has_changed) => {}
+            _ = host.until(has_changed) => host.note_old_source(None),
             () = watched => {}
         }
     }

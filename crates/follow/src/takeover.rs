@@ -5,7 +5,7 @@ use crate::host::{Host, Progress, State, commit, current, urls};
 use crate::source::{Kind, Source};
 use crate::succession::is_open;
 use proto::follow::RunRequest;
-use replica::{Following, SKIPPED_REVISIONS};
+use replica::{FeatureLevel, Following, SKIPPED_REVISIONS};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use wire::checkpoint::following::Phase;
@@ -20,8 +20,10 @@ const REPORT_POLL: Duration = Duration::from_millis(100);
 enum Presence {
     Silent,
     Refuses(String),
-    /// The source follows another cluster, or has stepped down for this one.
+    /// The source follows this cluster or a lost one, or has stepped down for this one.
     Yields,
+    /// The source follows the cluster at these URLs, which responds.
+    Follows(String),
     Fenced,
     Serves,
 }
@@ -37,8 +39,13 @@ pub(crate) async fn take_over(
     let following = &cluster.following;
     let kept = following.partial.map_or(store.revision().0, |partial| partial.whole_revision);
     drop(store);
+    // A restored cluster knows no other, and must outrank the one whose backup it has.
+    let outranks = request.is_forced
+        && following.counterpart() == 0
+        && cluster.feature_level >= FeatureLevel::SWITCHOVER;
     let refused = |why: &str| Err(Error::obstacle(why));
     match following.phase() {
+        Phase::Primary | Phase::Fenced if outranks => {}
         Phase::Primary => return refused("this cluster does not follow another"),
         Phase::Fenced if following.fences == [0] && following.successor.is_none() => {
             return refused("an operator has fenced this cluster; run `raft-kv follow unfence`");
@@ -58,7 +65,10 @@ pub(crate) async fn take_over(
         let age = if contact.source_revision > 0 && following.follows() { &age } else { "" };
         return Ok(format!("Promotion would keep revision {kept}{age}. {}", loss(kept)));
     }
-    if following.phase() == Phase::Fenced {
+    if following.is_primary() {
+        commit(host, Step::Fence(0)).await?;
+    }
+    if matches!(following.phase(), Phase::Primary | Phase::Fenced) {
         commit(host, Step::TakeBack(following.session)).await?;
         let common = host.state().following().promoted_at;
         return Ok(format!("Promoted with the data of revision {kept}. {}", loss(common)));
@@ -89,6 +99,10 @@ async fn require_silence(
             "the source responds; promote without --source-lost, which loses nothing".to_owned()
         }
         Presence::Yields => return Ok(()),
+        // No generation would fence that primary, because the two do not know each other.
+        Presence::Follows(urls) => format!(
+            "the source responds, and follows another primary; run `raft-kv follow start {urls}`"
+        ),
         Presence::Fenced if is_forced => return Ok(()),
         _ if is_forced && !is_current => return Ok(()),
         Presence::Serves => "the source responds, and accepts writes; stop it, or add --force to \
@@ -118,7 +132,14 @@ async fn presence(host: &impl Host, url: &str, cluster: u64) -> Presence {
         let source = Source::at(host, url).await?;
         source.require_id(cluster)?;
         if source.is_standby {
-            return Ok(Presence::Yields);
+            let status = source.follow_status().await?;
+            let has_primary =
+                status.source_cluster_id != host.cluster_id() && status.obstacles.is_empty();
+            return Ok(if has_primary {
+                Presence::Follows(status.source_urls.join(","))
+            } else {
+                Presence::Yields
+            });
         }
         source.revision().await?;
         if source.kind != Kind::RaftKv {

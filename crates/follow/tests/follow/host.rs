@@ -116,6 +116,8 @@ impl Host for SimHost {
         if self.world.has_pair() { self.probed_contact() } else { Contact::default() }
     }
 
+    fn note_old_source(&self, _: Option<follow::Error>) {}
+
     fn has_relayed(&self, _: u64) -> bool {
         false
     }

@@ -98,7 +98,7 @@ enum Scope {
     Browsing,
     /// Relayed, and served at a fenced cluster.
     Source,
-    /// As `Source`, but served here once the source is lost, so that an operator can promote.
+    /// As `Source`, but served here once the source is lost or fenced, so that an operator can promote.
     Login,
     /// Reads the whole copy, also at a fenced cluster.
     Store,
@@ -135,7 +135,8 @@ fn route_while_following(
     use Scope::{Browsing, Data, Following, Login, Source, Store};
     let state = service.published.load();
     let relays = service.relays(&state);
-    if relays && (matches!(scope, Data | Source) || scope == Login && !service.link.is_lost()) {
+    let serves_logins = || service.link.is_lost() || service.link.lag(service).is_source_fenced;
+    if relays && (matches!(scope, Data | Source) || scope == Login && !serves_logins()) {
         // The source decides about the call. The user counts for its rates, its shares and the audit log
         // here. The source's half of a joined token may outlive this cluster's, which a refusal renews.
         let has_own_token = caller.token().is_some_and(|it| it.contains(&TOKEN_SEPARATOR));

@@ -32,7 +32,11 @@ fn requests_and_values_beyond_the_own_limits_stop_a_promotion() {
         );
         let puts = ["a", "b", "c"].map(|key| Put::new(key, "1"));
         root.txn(puts.into_iter().fold(Txn::new(), Txn::then)).await.unwrap();
-        assert_prints(&own.run("follow promote --yes").await, false, &["--max-txn-ops=3"]);
+        assert_prints(
+            &own.run("follow promote --yes").await,
+            false,
+            &["--max-txn-ops=3 and --max-request-bytes=5"],
+        );
         stdout(own.run("follow promote --dry-run --force").await);
 
         own.kill();

@@ -165,3 +165,56 @@ fn source_is_not_lost_while_another_member_reaches_it() {
         assert_prints(&output, false, &["the source responds to member m2"]);
     });
 }
+
+#[test]
+fn old_primary_that_cannot_be_fenced_is_an_obstacle() {
+    block_on(async {
+        let (mut first, second) = pair(1, 1).await;
+        first.kill();
+        second.succeeds(FAIL_OVER).await;
+        first.cluster.members[0].set_flag("client-cert-allowed-hostname", "another");
+        first.start();
+        second.until_obstacle("may accept writes, and cannot be fenced").await;
+        stdout(second.run("follow stop").await);
+        second.succeeds("follow status").await;
+    });
+}
+
+#[test]
+fn second_standby_is_sent_to_the_new_primary_and_cannot_fail_over_beside_it() {
+    block_on(async {
+        let (first, second) = pair(1, 1).await;
+        let third = first.start_follower(1, &[]).await;
+        second.succeeds("follow promote --yes").await;
+        third.until_obstacle("it follows another cluster itself").await;
+        first.succeeds("follow status").await;
+        let start = format!("follow start https://{}", second.cluster.endpoints()[0]);
+        assert_prints(&third.run(FAIL_OVER).await, false, &[&start]);
+        third.succeeds(&start).await;
+
+        // With a password, an operator still reaches a relay whose source is fenced.
+        stdout(second.run("follow fence").await);
+        first.until_obstacle("the source is fenced").await;
+        first
+            .succeeds(&format!("follow promote --yes --user=root:{}", super::site::PASSWORD))
+            .await;
+    });
+}
+
+#[test]
+fn cluster_that_is_restored_from_its_lost_successor_can_outrank_it() {
+    block_on(async {
+        let (mut first, mut second) = pair(1, 1).await;
+        first.kill();
+        second.succeeds(FAIL_OVER).await;
+        let file = second.path("successor.db");
+        stdout(second.run(&format!("snapshot save {file}")).await);
+        second.kill();
+        restore(&mut first, &file);
+        first.start();
+        first.succeeds(&format!("{FAIL_OVER} --force")).await;
+        second.start();
+        second.until_state("fenced").await;
+        put(&first.bob(), "key-a", "newest").await;
+    });
+}

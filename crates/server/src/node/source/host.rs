@@ -13,7 +13,7 @@ use replica::{Actor, Input, Proposal, Reply, RequestKind};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use tonic::Status;
 use wire::checkpoint::RequestSizes;
 
@@ -128,10 +128,20 @@ impl follow::Host for FollowHost<'_> {
             is_source_fenced: lag.is_source_fenced,
             source_kind: link.responding().map(|it| it.kind),
             source_client_urls: link.source_client_urls(),
+            old_source_failure: link
+                .old_source_failure
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .clone(),
             has_quorum: state.has_quorum,
             leader_lacks_source: state.status.leader.is_some_and(lacks_source),
             peer_with_source: peer.and_then(|id| name(*id)),
         }
+    }
+
+    fn note_old_source(&self, failure: Option<follow::Error>) {
+        *self.service.link.old_source_failure.lock().unwrap_or_else(PoisonError::into_inner) =
+            failure;
     }
 
     fn has_relayed(&self, hash: u64) -> bool {

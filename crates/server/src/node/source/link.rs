@@ -34,6 +34,8 @@ pub struct Link {
     pub wide_watches: WideWatches,
     /// The advertised URLs of the source, and the former ones of this member.
     pub client_urls: ClientUrls,
+    /// The failure of the last look at the old source. Locked for a copy or a replacement.
+    pub(super) old_source_failure: Mutex<Option<follow::Error>>,
     /// Locked for a copy or one change.
     probes: Mutex<Probes>,
     /// The beginning of the last read for clients, and its result. Held during the next one.
