@@ -74,7 +74,11 @@ impl World {
             (self.cluster(newest).following(), self.cluster(newest.other()).following());
         let can_lift =
             !older.is_stopped && self.is_whole(newest.other()) && self.is_linked(newest.other());
-        if !own.fences.contains(&0) && (can_lift || !older.follows()) {
+        // A restore has made that cluster forget its cutover, so only an operator can end that fence.
+        let is_forgotten = self.life().restored_at.is_some()
+            && own.successor.is_none()
+            && own.fences.iter().any(|id| !older.is_own_fence(*id));
+        if !own.fences.contains(&0) && !is_forgotten && (can_lift || !older.follows()) {
             assert_eq!(
                 writers,
                 [newest],
