@@ -4,6 +4,7 @@
 //! the other as its successor. After a planned promotion it then follows that successor. Every member
 //! does this work, because the leader may be the one that lacks the link.
 
+use crate::dialling::is_standby;
 use crate::error::Error;
 use crate::fences::FENCE_PAUSE;
 use crate::host::{Connection, Host, Member, State, commit, current, report, urls};
@@ -105,7 +106,7 @@ async fn look_at(
     let before = host.state().cluster;
     let revision = if source.kind == Kind::RaftKv {
         let status = source.follow_status().await?;
-        if !is_open(&status) && status.state() != pb::State::Fenced {
+        if is_standby(&status) {
             // It is a standby now, so its own writes are gone.
             if !before.following.obstacle.is_empty() {
                 report(host, session, Finding::Obstacle(String::new())).await?;
