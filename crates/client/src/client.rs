@@ -4,9 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use proto::etcdserverpb::alarm_request::AlarmAction;
-use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::lease_client::LeaseClient;
-use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, CompactionRequest, CompactionResponse,
     DefragmentRequest, DeleteRangeResponse, HashKvRequest, HashKvResponse, LeaseGrantRequest,
@@ -15,9 +13,8 @@ use proto::etcdserverpb::{
     LeaseTimeToLiveResponse, PutResponse, RangeResponse, StatusRequest, StatusResponse,
     TxnResponse,
 };
-use proto::health::HealthCheckRequest;
 use proto::health::health_check_response::ServingStatus;
-use proto::health::health_client::HealthClient;
+use proto::health::{HealthCheckRequest, HealthCheckResponse};
 use proto::mvccpb::KeyValue;
 use tonic::{Code, Request, Response, Status};
 
@@ -102,12 +99,10 @@ impl Client {
 
     /// Reads one key, or the range that a [`Get`] describes.
     pub async fn get(&self, get: impl Into<Get>) -> Result<RangeResponse, Error> {
-        let rpc = |channel, request| async move {
-            KvClient::new(channel).max_decoding_message_size(usize::MAX).range(request).await
-        };
         let mut request = get.into().request;
         self.namespace.enter(&mut request.key, &mut request.range_end);
-        let mut answer = self.endpoints.call(Repeat::Safe, request, rpc).await?;
+        let mut answer: RangeResponse =
+            self.endpoints.call(Repeat::Safe, "/etcdserverpb.KV/Range", request).await?;
         self.namespace.leave(&mut answer.kvs);
         Ok(answer)
     }
@@ -133,22 +128,18 @@ impl Client {
     pub async fn put_with(&self, put: Put) -> Result<PutResponse, Error> {
         let mut request = put.request;
         self.namespace.enter(&mut request.key, &mut Bytes::new());
-        let rpc = |channel, request| async move {
-            KvClient::new(channel).max_decoding_message_size(usize::MAX).put(request).await
-        };
-        let mut answer = self.endpoints.call(Repeat::Unsafe, request, rpc).await?;
+        let mut answer: PutResponse =
+            self.endpoints.call(Repeat::Unsafe, "/etcdserverpb.KV/Put", request).await?;
         self.namespace.leave(&mut answer.prev_kv);
         Ok(answer)
     }
 
     /// Deletes one key, or the range that a [`Delete`] describes.
     pub async fn delete(&self, delete: impl Into<Delete>) -> Result<DeleteRangeResponse, Error> {
-        let rpc = |channel, request| async move {
-            KvClient::new(channel).max_decoding_message_size(usize::MAX).delete_range(request).await
-        };
         let mut request = delete.into().request;
         self.namespace.enter(&mut request.key, &mut request.range_end);
-        let mut answer = self.endpoints.call(Repeat::Unsafe, request, rpc).await?;
+        let mut answer: DeleteRangeResponse =
+            self.endpoints.call(Repeat::Unsafe, "/etcdserverpb.KV/DeleteRange", request).await?;
         self.namespace.leave(&mut answer.prev_kvs);
         Ok(answer)
     }
@@ -156,12 +147,10 @@ impl Client {
     /// Runs a transaction. [`TxnResults`](crate::TxnResults) reads the results of its operations.
     pub async fn txn(&self, txn: Txn) -> Result<TxnResponse, Error> {
         let repeat = if txn.only_reads() { Repeat::Safe } else { Repeat::Unsafe };
-        let rpc = |channel, request| async move {
-            KvClient::new(channel).max_decoding_message_size(usize::MAX).txn(request).await
-        };
         let mut request = txn.request;
         self.namespace.enter_txn(&mut request);
-        let mut answer = self.endpoints.call(repeat, request, rpc).await?;
+        let mut answer: TxnResponse =
+            self.endpoints.call(repeat, "/etcdserverpb.KV/Txn", request).await?;
         self.namespace.leave_txn(&mut answer);
         Ok(answer)
     }
@@ -218,8 +207,7 @@ impl Client {
         physical: bool,
     ) -> Result<CompactionResponse, Error> {
         let request = CompactionRequest { revision, physical };
-        let rpc = |channel, request| async move { KvClient::new(channel).compact(request).await };
-        self.endpoints.call(Repeat::Unsafe, request, rpc).await
+        self.endpoints.call(Repeat::Unsafe, "/etcdserverpb.KV/Compact", request).await
     }
 
     /// Grants a lease with a time to live (TTL) of `ttl` seconds; the server raises a TTL below its
@@ -235,12 +223,12 @@ impl Client {
         id: i64,
         ttl: i64,
     ) -> Result<LeaseGrantResponse, Error> {
-        let rpc =
-            |channel, request| async move { LeaseClient::new(channel).lease_grant(request).await };
         // Without an ID, a retry may grant a second lease, but the unused one simply expires. With
         // one, a retry would be refused because of its own first attempt.
         let repeat = if id == 0 { Repeat::Safe } else { Repeat::Unsafe };
-        self.endpoints.call(repeat, LeaseGrantRequest { ttl, id }, rpc).await
+        self.endpoints
+            .call(repeat, "/etcdserverpb.Lease/LeaseGrant", LeaseGrantRequest { ttl, id })
+            .await
     }
 
     /// Grants a lease like [`Client::grant_lease`], and renews it in the background until the
@@ -269,9 +257,9 @@ impl Client {
     }
 
     async fn revoke(&self, repeat: Repeat, id: i64) -> Result<LeaseRevokeResponse, Error> {
-        let rpc =
-            |channel, request| async move { LeaseClient::new(channel).lease_revoke(request).await };
-        self.endpoints.call(repeat, LeaseRevokeRequest { id }, rpc).await
+        self.endpoints
+            .call(repeat, "/etcdserverpb.Lease/LeaseRevoke", LeaseRevokeRequest { id })
+            .await
     }
 
     /// Renews a lease once, resetting it to its full TTL. The response has a TTL of 0 if the lease
@@ -284,7 +272,7 @@ impl Client {
             let answer = answers.message().await?;
             answer.map(Response::new).ok_or_else(|| Status::unavailable("no answer"))
         };
-        self.endpoints.call(Repeat::Safe, LeaseKeepAliveRequest { id }, rpc).await
+        self.endpoints.open(LeaseKeepAliveRequest { id }, rpc).await.map(|(_, response)| response)
     }
 
     /// Returns a lease's remaining TTL in seconds (-1 if it does not exist) and, if `keys` is set,
@@ -295,48 +283,43 @@ impl Client {
         keys: bool,
     ) -> Result<LeaseTimeToLiveResponse, Error> {
         let request = LeaseTimeToLiveRequest { id, keys };
-        let rpc = |channel, request| async move {
-            let client = LeaseClient::new(channel).max_decoding_message_size(usize::MAX);
-            { client }.lease_time_to_live(request).await
-        };
-        let mut answer = self.endpoints.call(Repeat::Safe, request, rpc).await?;
+        let mut answer: LeaseTimeToLiveResponse = self
+            .endpoints
+            .call(Repeat::Safe, "/etcdserverpb.Lease/LeaseTimeToLive", request)
+            .await?;
         answer.keys = answer.keys.iter().filter_map(|key| self.namespace.relative(key)).collect();
         Ok(answer)
     }
 
     /// Lists the leases known to the responding member.
     pub async fn leases(&self) -> Result<LeaseLeasesResponse, Error> {
-        let rpc = |channel, request| async move {
-            let client = LeaseClient::new(channel).max_decoding_message_size(usize::MAX);
-            { client }.lease_leases(request).await
-        };
-        self.endpoints.call(Repeat::Safe, LeaseLeasesRequest {}, rpc).await
+        self.endpoints
+            .call(Repeat::Safe, "/etcdserverpb.Lease/LeaseLeases", LeaseLeasesRequest {})
+            .await
     }
 
     /// Returns the status of the responding member. To query a specific member, create a client
     /// with only its endpoint.
     pub async fn status(&self) -> Result<StatusResponse, Error> {
-        let rpc =
-            |channel, request| async move { MaintenanceClient::new(channel).status(request).await };
-        self.endpoints.call(Repeat::Safe, StatusRequest {}, rpc).await
+        self.endpoints
+            .call(Repeat::Safe, "/etcdserverpb.Maintenance/Status", StatusRequest {})
+            .await
     }
 
     /// Returns the responding member's hash of all keys and their history up to `revision` (0 for
     /// the current one). Hashes are comparable between members with the same compaction revision.
     pub async fn hash_kv(&self, revision: i64) -> Result<HashKvResponse, Error> {
-        let rpc = |channel, request| async move {
-            MaintenanceClient::new(channel).hash_kv(request).await
-        };
-        self.endpoints.call(Repeat::Safe, HashKvRequest { revision }, rpc).await
+        self.endpoints
+            .call(Repeat::Safe, "/etcdserverpb.Maintenance/HashKV", HashKvRequest { revision })
+            .await
     }
 
     /// Defragments the responding member. etcd blocks requests while it does so; Raft-KV frees the
     /// disk space that it does not need, and keeps serving.
     pub async fn defragment(&self) -> Result<(), Error> {
-        let rpc = |channel, request| async move {
-            MaintenanceClient::new(channel).defragment(request).await
-        };
-        self.endpoints.call(Repeat::Unsafe, DefragmentRequest {}, rpc).await.map(drop)
+        self.endpoints
+            .call(Repeat::Unsafe, "/etcdserverpb.Maintenance/Defragment", DefragmentRequest {})
+            .await
     }
 
     /// Lists the alarms that are active anywhere in the cluster.
@@ -346,25 +329,27 @@ impl Client {
 
     /// Does the same as [`Client::alarms`], and also returns the response's header.
     pub async fn alarm_list(&self) -> Result<AlarmResponse, Error> {
-        let rpc =
-            |channel, request| async move { MaintenanceClient::new(channel).alarm(request).await };
-        self.endpoints.call(Repeat::Safe, AlarmRequest::default(), rpc).await
+        self.endpoints
+            .call(Repeat::Safe, "/etcdserverpb.Maintenance/Alarm", AlarmRequest::default())
+            .await
     }
 
     /// Clears an alarm, and returns whether it was active. A member raises it again if its cause
     /// persists.
     pub async fn disarm(&self, alarm: AlarmMember) -> Result<bool, Error> {
-        let rpc =
-            |channel, request| async move { MaintenanceClient::new(channel).alarm(request).await };
         let AlarmMember { member_id, alarm } = alarm;
         let request = AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm };
-        Ok(!self.endpoints.call(Repeat::Safe, request, rpc).await?.alarms.is_empty())
+        let cleared: AlarmResponse =
+            self.endpoints.call(Repeat::Safe, "/etcdserverpb.Maintenance/Alarm", request).await?;
+        Ok(!cleared.alarms.is_empty())
     }
 
     /// Runs the gRPC health check, and returns whether the responding member is serving.
     pub async fn serving(&self) -> Result<bool, Error> {
-        let rpc = |channel, request| async move { HealthClient::new(channel).check(request).await };
-        let answer = self.endpoints.call(Repeat::Safe, HealthCheckRequest::default(), rpc).await?;
+        let answer: HealthCheckResponse = self
+            .endpoints
+            .call(Repeat::Safe, "/grpc.health.v1.Health/Check", HealthCheckRequest::default())
+            .await?;
         Ok(answer.status() == ServingStatus::Serving)
     }
 }

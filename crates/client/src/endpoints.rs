@@ -8,6 +8,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
+use bytes::Bytes;
+use prost::Message;
 use proto::etcdserverpb::AuthenticateRequest;
 use proto::etcdserverpb::auth_client::AuthClient;
 use proto::health::HealthCheckRequest;
@@ -22,6 +24,7 @@ use crate::Options;
 use crate::error::{Error, had_no_effect, never_sent, root_cause};
 use crate::login::{Login, Token};
 use crate::transport::Endpoint;
+use crate::unary;
 
 /// Pause after every endpoint was tried once.
 const ROUND_PAUSE: Duration = Duration::from_millis(25);
@@ -122,17 +125,28 @@ impl Endpoints {
         self.rotation().move_on_from(at);
     }
 
-    pub(crate) async fn call<Q, A, F>(
+    /// Calls the unary method with this path.
+    pub(crate) async fn call<A: Message + Default>(
         &self,
         repeat: Repeat,
-        request: Q,
-        rpc: impl Fn(Channel, Request<Q>) -> F,
-    ) -> Result<A, Error>
-    where
-        Q: Clone,
-        F: Future<Output = Result<Response<A>, Status>>,
-    {
-        self.call_with_token(repeat, request, rpc).await.map(|(_, answer)| answer)
+        path: &'static str,
+        request: impl Message,
+    ) -> Result<A, Error> {
+        let response = self.call_encoded(repeat, path, request.encode_to_vec().into()).await?;
+        unary::decode(response).map_err(|it| Error::of_status(&it, repeat == Repeat::Safe))
+    }
+
+    /// Boxed, so that the loops of tokens and failover are compiled once, and in this crate.
+    fn call_encoded(
+        &self,
+        repeat: Repeat,
+        path: &'static str,
+        request: Bytes,
+    ) -> Pin<Box<dyn Future<Output = Result<Bytes, Error>> + Send + '_>> {
+        Box::pin(async move {
+            let rpc = |channel, request| unary::send(channel, path, request);
+            self.call_with_token(repeat, request, rpc).await.map(|(_, response)| response)
+        })
     }
 
     /// Makes a call that is safe to repeat, and returns the index of the endpoint that answered, too:

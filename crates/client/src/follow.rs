@@ -10,17 +10,16 @@ use crate::{Client, Error};
 impl Client {
     /// Returns the state of following, as the responding member sees it.
     pub async fn follow_status(&self) -> Result<StatusResponse, Error> {
-        let rpc =
-            |channel, request| async move { FollowClient::new(channel).status(request).await };
-        self.endpoints.call(Repeat::Safe, StatusRequest::default(), rpc).await
+        self.endpoints
+            .call(Repeat::Safe, "/raftkv.follow.v1.Follow/Status", StatusRequest::default())
+            .await
     }
 
     /// Makes the cluster refuse its clients, or `lifts` the fence with this id.
     pub async fn fence(&self, id: u64, lifts: bool) -> Result<(), Error> {
-        let rpc = |channel, request| async move { FollowClient::new(channel).fence(request).await };
         let mut request = FenceRequest::default();
         (request.id, request.lifts) = (id, lifts);
-        self.endpoints.call(Repeat::Safe, request, rpc).await.map(drop)
+        self.endpoints.call(Repeat::Safe, "/raftkv.follow.v1.Follow/Fence", request).await
     }
 
     /// Runs an operation, passes its steps to `progress`, and returns the text of its result. It takes

@@ -3,7 +3,6 @@
 //! Each reads one page. For the next one, repeat the request with `start` set to the response's
 //! `next`, until that is empty.
 
-use proto::keys::keys_client::KeysClient;
 use proto::keys::{
     FindRequest, FindResponse, HistoryRequest, HistoryResponse, ListRequest, ListResponse,
     UsageRequest, UsageResponse,
@@ -15,12 +14,10 @@ use crate::{Bytes, Client, Error};
 impl Client {
     /// Reads a page of the keys and folders directly below a prefix.
     pub async fn list(&self, mut request: ListRequest) -> Result<ListResponse, Error> {
-        let rpc = |channel, request| async move {
-            KeysClient::new(channel).max_decoding_message_size(usize::MAX).list(request).await
-        };
         [request.prefix, request.start] =
             [&request.prefix, &request.start].map(|name| self.namespace.full(name));
-        let mut page = self.endpoints.call(Repeat::Safe, request, rpc).await?;
+        let mut page: ListResponse =
+            self.endpoints.call(Repeat::Safe, "/raftkv.keys.v1.Keys/List", request).await?;
         let names = page.entries.iter_mut().map(|entry| &mut entry.name);
         self.namespace.leave_names(names.chain([&mut page.next]));
         Ok(page)
@@ -28,12 +25,10 @@ impl Client {
 
     /// Reads a page of the sizes of the keys and folders directly below a prefix.
     pub async fn usage(&self, mut request: UsageRequest) -> Result<UsageResponse, Error> {
-        let rpc = |channel, request| async move {
-            KeysClient::new(channel).max_decoding_message_size(usize::MAX).usage(request).await
-        };
         [request.prefix, request.start] =
             [&request.prefix, &request.start].map(|name| self.namespace.full(name));
-        let mut page = self.endpoints.call(Repeat::Safe, request, rpc).await?;
+        let mut page: UsageResponse =
+            self.endpoints.call(Repeat::Safe, "/raftkv.keys.v1.Keys/Usage", request).await?;
         let names = page.entries.iter_mut().map(|entry| &mut entry.name);
         self.namespace.leave_names(names.chain([&mut page.next]));
         Ok(page)
@@ -42,12 +37,10 @@ impl Client {
     /// Searches a page of keys or values. In a namespace, the pattern and the offsets of a match in
     /// a key refer to the key with the namespace's prefix.
     pub async fn find(&self, mut request: FindRequest) -> Result<FindResponse, Error> {
-        let rpc = |channel, request| async move {
-            KeysClient::new(channel).max_decoding_message_size(usize::MAX).find(request).await
-        };
         [request.prefix, request.start] =
             [&request.prefix, &request.start].map(|name| self.namespace.full(name));
-        let mut page = self.endpoints.call(Repeat::Safe, request, rpc).await?;
+        let mut page: FindResponse =
+            self.endpoints.call(Repeat::Safe, "/raftkv.keys.v1.Keys/Find", request).await?;
         self.namespace.leave(page.matches.iter_mut().flat_map(|found| &mut found.kv));
         self.namespace.leave_names([&mut page.next]);
         Ok(page)
@@ -55,11 +48,9 @@ impl Client {
 
     /// Reads a page of the versions of a key, newest first.
     pub async fn history(&self, mut request: HistoryRequest) -> Result<HistoryResponse, Error> {
-        let rpc = |channel, request| async move {
-            KeysClient::new(channel).max_decoding_message_size(usize::MAX).history(request).await
-        };
         self.namespace.enter(&mut request.key, &mut Bytes::new());
-        let mut page = self.endpoints.call(Repeat::Safe, request, rpc).await?;
+        let mut page: HistoryResponse =
+            self.endpoints.call(Repeat::Safe, "/raftkv.keys.v1.Keys/History", request).await?;
         self.namespace.leave(page.versions.iter_mut().flat_map(|version| &mut version.kv));
         Ok(page)
     }

@@ -30,6 +30,7 @@ mod to_endpoints;
 pub mod transport;
 mod txn;
 mod txn_results;
+mod unary;
 mod users;
 mod watch;
 mod watch_responses;

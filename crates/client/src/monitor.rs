@@ -1,7 +1,8 @@
 //! Raft-KV's own calls for observing a member. etcd implements none of them.
 
-use proto::monitor::monitor_client::MonitorClient;
-use proto::monitor::{LogLevelRequest, OverviewRequest, OverviewResponse, TopRequest, TopResponse};
+use proto::monitor::{
+    LogLevelRequest, LogLevelResponse, OverviewRequest, OverviewResponse, TopRequest, TopResponse,
+};
 
 use crate::endpoints::Repeat;
 use crate::{Client, Error};
@@ -11,22 +12,23 @@ impl Client {
     /// given: `debug`, `info`, `warn` or `error`. The change holds until the member restarts.
     pub async fn log_level(&self, level: Option<&str>) -> Result<String, Error> {
         let request = LogLevelRequest { level: level.unwrap_or_default().to_owned() };
-        let rpc =
-            |channel, request| async move { MonitorClient::new(channel).log_level(request).await };
-        Ok(self.endpoints.call(Repeat::Safe, request, rpc).await?.level)
+        let response: LogLevelResponse = self
+            .endpoints
+            .call(Repeat::Safe, "/raftkv.monitor.v1.Monitor/LogLevel", request)
+            .await?;
+        Ok(response.level)
     }
 
     /// Returns the state and the counters of the responding member.
     pub async fn overview(&self) -> Result<OverviewResponse, Error> {
-        let rpc =
-            |channel, request| async move { MonitorClient::new(channel).overview(request).await };
-        self.endpoints.call(Repeat::Safe, OverviewRequest {}, rpc).await
+        self.endpoints
+            .call(Repeat::Safe, "/raftkv.monitor.v1.Monitor/Overview", OverviewRequest {})
+            .await
     }
 
     /// Has the responding member count its requests by client, user and prefix. The call takes the
     /// time that the request names, which must be below the request timeout.
     pub async fn top(&self, request: TopRequest) -> Result<TopResponse, Error> {
-        let rpc = |channel, request| async move { MonitorClient::new(channel).top(request).await };
-        self.endpoints.call(Repeat::Safe, request, rpc).await
+        self.endpoints.call(Repeat::Safe, "/raftkv.monitor.v1.Monitor/Top", request).await
     }
 }

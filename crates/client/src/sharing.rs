@@ -1,10 +1,10 @@
 //! Raft-KV's own calls for sharing a cluster: quotas of prefixes, rates of users, and the holders
 //! of a member's budgets. etcd implements none of them.
 
-use proto::sharing::sharing_client::SharingClient;
 use proto::sharing::{
-    Budget, HoldersRequest, Quota, QuotaListRequest, QuotaListResponse, QuotaRemoveRequest,
-    QuotaSetRequest, Rates, RatesListRequest, RatesSetRequest, StoreLimits,
+    Budget, HoldersRequest, HoldersResponse, Quota, QuotaListRequest, QuotaListResponse,
+    QuotaRemoveRequest, QuotaSetRequest, QuotaSetResponse, Rates, RatesListRequest,
+    RatesListResponse, RatesSetRequest, StoreLimits,
 };
 
 use crate::endpoints::Repeat;
@@ -14,10 +14,11 @@ impl Client {
     /// Adds the quota of a prefix or replaces both of its limits, and returns it with its usage. An
     /// empty prefix covers all keys of the namespace.
     pub async fn quota_set(&self, mut request: QuotaSetRequest) -> Result<Quota, Error> {
-        let rpc =
-            |channel, request| async move { SharingClient::new(channel).quota_set(request).await };
         request.prefix = self.namespace.full(&request.prefix);
-        let response = self.endpoints.call(Repeat::Safe, request, rpc).await?;
+        let response: QuotaSetResponse = self
+            .endpoints
+            .call(Repeat::Safe, "/raftkv.sharing.v1.Sharing/QuotaSet", request)
+            .await?;
         let mut quota = response.quota.unwrap_or_default();
         self.namespace.leave_names([&mut quota.prefix]);
         Ok(quota)
@@ -25,12 +26,9 @@ impl Client {
 
     /// Removes the quota of exactly this prefix. Fails with the code `NotFound` if there is none.
     pub async fn quota_remove(&self, prefix: impl ToBytes) -> Result<(), Error> {
-        let rpc = |channel, request| async move {
-            SharingClient::new(channel).quota_remove(request).await
-        };
         let mut request = QuotaRemoveRequest::default();
         request.prefix = self.namespace.full(&prefix.into_bytes());
-        self.endpoints.call(Repeat::Unsafe, request, rpc).await.map(drop)
+        self.endpoints.call(Repeat::Unsafe, "/raftkv.sharing.v1.Sharing/QuotaRemove", request).await
     }
 
     /// Lists the quotas of the prefixes that the user may read, ascending by prefix. In a
@@ -50,36 +48,34 @@ impl Client {
     }
 
     async fn all_quotas(&self) -> Result<QuotaListResponse, Error> {
-        let rpc = |channel, request| async move {
-            let client = SharingClient::new(channel).max_decoding_message_size(usize::MAX);
-            { client }.quota_list(request).await
-        };
-        self.endpoints.call(Repeat::Safe, QuotaListRequest::default(), rpc).await
+        self.endpoints
+            .call(Repeat::Safe, "/raftkv.sharing.v1.Sharing/QuotaList", QuotaListRequest::default())
+            .await
     }
 
     /// Replaces both rates of a user, which hold per second and member. 0 stands for no limit.
     pub async fn rates_set(&self, rates: Rates) -> Result<(), Error> {
-        let rpc =
-            |channel, request| async move { SharingClient::new(channel).rates_set(request).await };
         let mut request = RatesSetRequest::default();
         request.rates = Some(rates);
-        self.endpoints.call(Repeat::Safe, request, rpc).await.map(drop)
+        self.endpoints.call(Repeat::Safe, "/raftkv.sharing.v1.Sharing/RatesSet", request).await
     }
 
     /// Lists the users that have rates, ascending by name. A user without the role `root` receives
     /// only its own.
     pub async fn rates_list(&self) -> Result<Vec<Rates>, Error> {
-        let rpc = |channel, request| async move {
-            let client = SharingClient::new(channel).max_decoding_message_size(usize::MAX);
-            { client }.rates_list(request).await
-        };
-        Ok(self.endpoints.call(Repeat::Safe, RatesListRequest::default(), rpc).await?.rates)
+        let response: RatesListResponse = self
+            .endpoints
+            .call(Repeat::Safe, "/raftkv.sharing.v1.Sharing/RatesList", RatesListRequest::default())
+            .await?;
+        Ok(response.rates)
     }
 
     /// Returns the budgets that the responding member has in use, each with its largest holder.
     pub async fn holders(&self) -> Result<Vec<Budget>, Error> {
-        let rpc =
-            |channel, request| async move { SharingClient::new(channel).holders(request).await };
-        Ok(self.endpoints.call(Repeat::Safe, HoldersRequest::default(), rpc).await?.budgets)
+        let response: HoldersResponse = self
+            .endpoints
+            .call(Repeat::Safe, "/raftkv.sharing.v1.Sharing/Holders", HoldersRequest::default())
+            .await?;
+        Ok(response.budgets)
     }
 }

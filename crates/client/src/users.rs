@@ -2,7 +2,6 @@
 
 use proto::authpb::{Permission, UserAddOptions};
 use proto::etcdserverpb as pb;
-use proto::etcdserverpb::auth_client::AuthClient;
 
 use crate::endpoints::Repeat;
 use crate::{Client, Error, ToBytes};
@@ -27,25 +26,19 @@ impl Client {
     /// Enables authentication. The user `root` must exist and have the role `root`.
     pub async fn auth_enable(&self) -> Result<pb::AuthEnableResponse, Error> {
         let request = pb::AuthEnableRequest {};
-        let rpc =
-            |channel, request| async move { AuthClient::new(channel).auth_enable(request).await };
-        self.endpoints.call(Repeat::Unsafe, request, rpc).await
+        self.endpoints.call(Repeat::Unsafe, "/etcdserverpb.Auth/AuthEnable", request).await
     }
 
     /// Disables authentication.
     pub async fn auth_disable(&self) -> Result<pb::AuthDisableResponse, Error> {
         let request = pb::AuthDisableRequest {};
-        let rpc =
-            |channel, request| async move { AuthClient::new(channel).auth_disable(request).await };
-        self.endpoints.call(Repeat::Unsafe, request, rpc).await
+        self.endpoints.call(Repeat::Unsafe, "/etcdserverpb.Auth/AuthDisable", request).await
     }
 
     /// Returns whether authentication is enabled, and the revision of users and roles.
     pub async fn auth_status(&self) -> Result<pb::AuthStatusResponse, Error> {
         let request = pb::AuthStatusRequest {};
-        let rpc =
-            |channel, request| async move { AuthClient::new(channel).auth_status(request).await };
-        self.endpoints.call(Repeat::Safe, request, rpc).await
+        self.endpoints.call(Repeat::Safe, "/etcdserverpb.Auth/AuthStatus", request).await
     }
 
     /// Adds a user. A user without a password can be identified only by a client certificate.
@@ -60,34 +53,25 @@ impl Client {
             options: Some(UserAddOptions { no_password: password.is_none() }),
             hashed_password: String::new(),
         };
-        let rpc =
-            |channel, request| async move { AuthClient::new(channel).user_add(request).await };
-        self.endpoints.call(Repeat::Unsafe, request, rpc).await
+        self.endpoints.call(Repeat::Unsafe, "/etcdserverpb.Auth/UserAdd", request).await
     }
 
     /// Deletes a user.
     pub async fn user_delete(&self, name: &str) -> Result<pb::AuthUserDeleteResponse, Error> {
         let request = pb::AuthUserDeleteRequest { name: name.into() };
-        let rpc =
-            |channel, request| async move { AuthClient::new(channel).user_delete(request).await };
-        self.endpoints.call(Repeat::Unsafe, request, rpc).await
+        self.endpoints.call(Repeat::Unsafe, "/etcdserverpb.Auth/UserDelete", request).await
     }
 
     /// Returns a user's roles.
     pub async fn user_get(&self, name: &str) -> Result<pb::AuthUserGetResponse, Error> {
         let request = pb::AuthUserGetRequest { name: name.into() };
-        let rpc =
-            |channel, request| async move { AuthClient::new(channel).user_get(request).await };
-        self.endpoints.call(Repeat::Safe, request, rpc).await
+        self.endpoints.call(Repeat::Safe, "/etcdserverpb.Auth/UserGet", request).await
     }
 
     /// Lists the names of all users.
     pub async fn user_list(&self) -> Result<pb::AuthUserListResponse, Error> {
         let request = pb::AuthUserListRequest {};
-        let rpc = |channel, request| async move {
-            AuthClient::new(channel).max_decoding_message_size(usize::MAX).user_list(request).await
-        };
-        self.endpoints.call(Repeat::Safe, request, rpc).await
+        self.endpoints.call(Repeat::Safe, "/etcdserverpb.Auth/UserList", request).await
     }
 
     /// Changes a user's password.
@@ -101,10 +85,7 @@ impl Client {
             password: password.into(),
             hashed_password: String::new(),
         };
-        let rpc = |channel, request| async move {
-            AuthClient::new(channel).user_change_password(request).await
-        };
-        self.endpoints.call(Repeat::Unsafe, request, rpc).await
+        self.endpoints.call(Repeat::Unsafe, "/etcdserverpb.Auth/UserChangePassword", request).await
     }
 
     /// Grants a role to a user.
@@ -114,10 +95,7 @@ impl Client {
         role: &str,
     ) -> Result<pb::AuthUserGrantRoleResponse, Error> {
         let request = pb::AuthUserGrantRoleRequest { user: user.into(), role: role.into() };
-        let rpc = |channel, request| async move {
-            AuthClient::new(channel).user_grant_role(request).await
-        };
-        self.endpoints.call(Repeat::Unsafe, request, rpc).await
+        self.endpoints.call(Repeat::Unsafe, "/etcdserverpb.Auth/UserGrantRole", request).await
     }
 
     /// Revokes a role from a user.
@@ -127,44 +105,31 @@ impl Client {
         role: &str,
     ) -> Result<pb::AuthUserRevokeRoleResponse, Error> {
         let request = pb::AuthUserRevokeRoleRequest { name: user.into(), role: role.into() };
-        let rpc = |channel, request| async move {
-            AuthClient::new(channel).user_revoke_role(request).await
-        };
-        self.endpoints.call(Repeat::Unsafe, request, rpc).await
+        self.endpoints.call(Repeat::Unsafe, "/etcdserverpb.Auth/UserRevokeRole", request).await
     }
 
     /// Adds a role without permissions.
     pub async fn role_add(&self, name: &str) -> Result<pb::AuthRoleAddResponse, Error> {
         let request = pb::AuthRoleAddRequest { name: name.into() };
-        let rpc =
-            |channel, request| async move { AuthClient::new(channel).role_add(request).await };
-        self.endpoints.call(Repeat::Unsafe, request, rpc).await
+        self.endpoints.call(Repeat::Unsafe, "/etcdserverpb.Auth/RoleAdd", request).await
     }
 
     /// Deletes a role, and revokes it from all users.
     pub async fn role_delete(&self, name: &str) -> Result<pb::AuthRoleDeleteResponse, Error> {
         let request = pb::AuthRoleDeleteRequest { role: name.into() };
-        let rpc =
-            |channel, request| async move { AuthClient::new(channel).role_delete(request).await };
-        self.endpoints.call(Repeat::Unsafe, request, rpc).await
+        self.endpoints.call(Repeat::Unsafe, "/etcdserverpb.Auth/RoleDelete", request).await
     }
 
     /// Returns a role's permissions.
     pub async fn role_get(&self, name: &str) -> Result<pb::AuthRoleGetResponse, Error> {
         let request = pb::AuthRoleGetRequest { role: name.into() };
-        let rpc = |channel, request| async move {
-            AuthClient::new(channel).max_decoding_message_size(usize::MAX).role_get(request).await
-        };
-        self.endpoints.call(Repeat::Safe, request, rpc).await
+        self.endpoints.call(Repeat::Safe, "/etcdserverpb.Auth/RoleGet", request).await
     }
 
     /// Lists the names of all roles.
     pub async fn role_list(&self) -> Result<pb::AuthRoleListResponse, Error> {
         let request = pb::AuthRoleListRequest {};
-        let rpc = |channel, request| async move {
-            AuthClient::new(channel).max_decoding_message_size(usize::MAX).role_list(request).await
-        };
-        self.endpoints.call(Repeat::Safe, request, rpc).await
+        self.endpoints.call(Repeat::Safe, "/etcdserverpb.Auth/RoleList", request).await
     }
 
     /// Grants a permission to a role. The client's namespace does not apply to its keys.
@@ -175,10 +140,7 @@ impl Client {
     ) -> Result<pb::AuthRoleGrantPermissionResponse, Error> {
         let request =
             pb::AuthRoleGrantPermissionRequest { name: role.into(), perm: Some(permission) };
-        let rpc = |channel, request| async move {
-            AuthClient::new(channel).role_grant_permission(request).await
-        };
-        self.endpoints.call(Repeat::Unsafe, request, rpc).await
+        self.endpoints.call(Repeat::Unsafe, "/etcdserverpb.Auth/RoleGrantPermission", request).await
     }
 
     /// Revokes a role's permission for exactly this range; `range_end` is empty for a single key.
@@ -194,9 +156,8 @@ impl Client {
             key: key.into_bytes(),
             range_end: range_end.into_bytes(),
         };
-        let rpc = |channel, request| async move {
-            AuthClient::new(channel).role_revoke_permission(request).await
-        };
-        self.endpoints.call(Repeat::Unsafe, request, rpc).await
+        self.endpoints
+            .call(Repeat::Unsafe, "/etcdserverpb.Auth/RoleRevokePermission", request)
+            .await
     }
 }
