@@ -28,7 +28,7 @@ pub use catalog::{Bound, Catalog, Cause, Gap, Range};
 pub use history::{Archive, History, Progress, cluster_of};
 pub use keys::{KeyId, Keys};
 pub use location::{Location, is_panic_contained};
-pub use restore::{Loaded, Point, Query};
+pub use restore::{Loaded, Point, Query, is_in_first_copy};
 pub use upload::member::{Member, Schedule};
 pub use upload::run_backup;
 pub use upload::status::{Health, Task, UploadStatus};

@@ -28,8 +28,14 @@ pub enum Point {
     Revision(Revision),
 }
 
-const FIRST_COPY: &str =
-    "the standby had not finished its first copy of the source, so it had no state";
+/// The error for a state inside a standby's first copy.
+#[derive(Debug)]
+struct FirstCopy;
+
+/// Returns whether an error means that a standby had no state yet, which is no fault of the archive.
+pub fn is_in_first_copy(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|it| it.is::<FirstCopy>())
+}
 
 /// A request for a state.
 #[derive(Clone, Copy, Debug)]
@@ -155,7 +161,7 @@ impl History {
         self.replay(&mut replay, catalog, index, |_, _| ControlFlow::Continue(()), progress)
             .await?;
         match replay.whole_revision() {
-            Some(0) => return Err(io::Error::new(io::ErrorKind::InvalidInput, FIRST_COPY)),
+            Some(0) => return Err(io::Error::new(io::ErrorKind::InvalidInput, FirstCopy)),
             Some(whole) => warnings.push(format!(
                 "the standby was copying its source, so this state has the data of revision {whole}"
             )),
@@ -352,6 +358,14 @@ fn outside(catalog: &Catalog, after: Option<Range>, point: Point) -> io::Error {
     };
     io::Error::new(io::ErrorKind::InvalidInput, why)
 }
+
+impl fmt::Display for FirstCopy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the standby had not finished its first copy of the source, so it had no state")
+    }
+}
+
+impl std::error::Error for FirstCopy {}
 
 impl fmt::Display for Point {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -160,9 +160,9 @@ async fn begin_history(
     has_uploaded: bool,
 ) -> io::Result<(History, Tail)> {
     confirm_leadership(member).await;
-    let (mark, was_archived) = {
+    let (mark, archived) = {
         let state = member.state();
-        (state.logs.lineage.at(state.status.applied), state.cluster.archived > Index(0))
+        (state.logs.lineage.at(state.status.applied), state.cluster.archived)
     };
     // The leader's own mark, so that each of its attempts chooses the same name.
     let mark = mark.ok_or_else(|| io::Error::other("the log has no mark yet"))?;
@@ -184,7 +184,7 @@ async fn begin_history(
     }
     history.create_directory().await?;
     let (index, revision, _) = usable_checkpoint(member, discarded_at(member)).await?;
-    if was_archived || has_uploaded {
+    if archived > Index(0) || has_uploaded {
         history
             .put(
                 GapName { first: GapName::IN_OTHER_HISTORY, last: index, revision: Revision(0) },
@@ -192,12 +192,16 @@ async fn begin_history(
                 false,
             )
             .await?;
-        warn!(
-            history = history.name(),
-            "the archive lacks this cluster's earlier backup, or a copy of the cluster has continued \
-             it; starting a new history. Check that all members have the same --backup-url, and that \
-             it is mounted"
-        );
+        if archived < discarded_at(member) {
+            info!(history = history.name(), "the standby copies again; starting a new history");
+        } else {
+            warn!(
+                history = history.name(),
+                "the archive lacks this cluster's earlier backup, or a copy of the cluster has continued \
+                 it; starting a new history. Check that all members have the same --backup-url, and that \
+                 it is mounted"
+            );
+        }
     }
     Ok((history, Tail::after(index, revision)))
 }

@@ -3,7 +3,7 @@
 use super::source::{ArchiveFlags, show_progress};
 use crate::kv_hash::kv_hash;
 use crate::restore::{Interrupt, write_directory};
-use archive::{History, Loaded};
+use archive::{History, Loaded, cluster_of, is_in_first_copy};
 use cli::Global;
 use replica::{Dataset, Storage};
 use serde_json::json;
@@ -44,9 +44,22 @@ pub(super) async fn run(options: &Options, global: &Global) -> Result<(), String
     let (interrupt, mut faults) = (Interrupt::catch()?, 0);
     for history in &histories {
         let (scratch, _lock) = scratch_directory(&parent)?;
-        let verified = tokio::select! {
-            verified = verify(history, scratch.path(), &interrupt) => verified,
-            error = interrupted(&interrupt) => Err(error),
+        let mut progress = show_progress();
+        let loaded = tokio::select! {
+            loaded = history.verify_newest(&mut progress) => loaded,
+            error = interrupted(&interrupt) => return Err(error),
+        };
+        drop(progress);
+        let is_later = |it: &History| {
+            it.name() > history.name() && cluster_of(it.name()) == cluster_of(history.name())
+        };
+        let verified = match loaded {
+            Err(error) if is_in_first_copy(&error) && histories.iter().any(is_later) => {
+                warn(history, &[format!("{error}; a later history has replaced it")]);
+                continue;
+            }
+            Err(error) => Err(error.to_string()),
+            Ok(loaded) => verify(history, loaded, scratch.path(), &interrupt),
         };
         let path = scratch.path().to_owned();
         scratch.close().map_err(|error| format!("cannot remove {}: {error}", path.display()))?;
@@ -149,14 +162,13 @@ async fn interrupted(interrupt: &Interrupt) -> String {
     }
 }
 
-/// Returns the newest revision of a history, and its hash.
-async fn verify(
+/// Checks that a member can start from the newest state of a history. Returns its revision and hash.
+fn verify(
     history: &History,
+    Loaded { dataset, warnings, lost, .. }: Loaded,
     scratch: &Path,
     interrupt: &Interrupt,
 ) -> Result<(Revision, u32), String> {
-    let loaded = history.verify_newest(&mut show_progress()).await;
-    let Loaded { dataset, warnings, lost, .. } = loaded.map_err(|error| error.to_string())?;
     warn(history, &warnings);
     if let Some(first) = lost.first() {
         return Err(format!("it lacks {} values that the cluster had lost; {first}", lost.len()));

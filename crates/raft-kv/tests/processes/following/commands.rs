@@ -113,3 +113,32 @@ fn full_standby_recovers_with_the_command_that_its_status_names() {
         standby.succeeds("follow status").await;
     });
 }
+
+#[test]
+fn backup_is_verified_although_a_restart_has_ended_a_history_in_its_first_copy() {
+    block_on(async {
+        let source = Site::source(Kind::RaftKv, 1, None).await;
+        let (root, value) = (source.client("root"), "v".repeat(50_000));
+        for number in 0..100 {
+            put(&root, &format!("key-{number}"), &value).await;
+        }
+        let directory = source.path("archive");
+        std::fs::create_dir(&directory).unwrap();
+        let archive = Archive::in_directory(directory.as_ref());
+        let backup = format!("--backup-url=file://{directory}");
+        let mut standby = source.follower(1, &["--quota-backend-bytes=500000", &backup]);
+        standby.start();
+        until("the archive ends in the first copy", async || {
+            let output = archive.command("verify").await;
+            !output.status.success()
+                && String::from_utf8_lossy(&output.stdout).contains("first copy")
+        })
+        .await;
+        stdout(source.run("del --prefix key-").await);
+        root.compact(put(&root, "key-a", "1").await, true).await.unwrap();
+        standby.succeeds("follow restart --yes").await;
+        until("both histories pass", async || archive.command("verify").await.status.success())
+            .await;
+        assert_eq!(archive.histories().await.len(), 2);
+    });
+}
