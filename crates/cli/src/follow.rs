@@ -42,6 +42,9 @@ pub enum FollowCommand {
         /// overrule a source that responds but cannot be followed
         #[arg(long)]
         force: bool,
+        /// At a restored cluster: client URLs of an old primary, which is fenced whenever it returns
+        #[arg(long, value_name = "URLS", value_delimiter = ',', requires_all = ["source_lost", "force"])]
+        old_primary: Vec<String>,
     },
     /// Follow a cluster, after checking that it has all of this cluster's data
     Start {
@@ -107,12 +110,12 @@ pub fn follow(command: FollowCommand, global: &Global) -> ExitCode {
                 run_confirmed(&client, restart, (dry_run, yes), "Discard this cluster's keys?")
                     .await?
             }
-            FollowCommand::Promote { dry_run, yes, source_lost, force } => {
+            FollowCommand::Promote { dry_run, yes, source_lost, force, ref old_primary } => {
                 let (operation, question) = match source_lost {
                     true => (Operation::PromoteWithoutSource, IS_SOURCE_STOPPED),
                     false => (Operation::Promote, HAVE_CLIENTS_MOVED),
                 };
-                let mut promote = request(operation, &[]);
+                let mut promote = request(operation, old_primary);
                 promote.is_forced = force;
                 run_confirmed(&client, promote, (dry_run, yes), question).await?
             }
@@ -252,7 +255,7 @@ fn as_text(status: &StatusResponse) -> String {
                     .to_owned(),
             ),
         ]);
-    } else if status.promoted_revision > 0 {
+    } else if status.promoted_revision > 0 && status.source_cluster_id != 0 {
         let how = if status.was_source_lost { "without" } else { "from" };
         let (revision, source) = (status.promoted_revision, status.source_cluster_id);
         lines.push(("promoted", format!("at revision {revision}, {how} cluster {source:x}")));

@@ -107,16 +107,22 @@ async fn find<H: Host>(
     state: &State,
     request: &RunRequest,
 ) -> Result<Source<H::Connection>, Error> {
+    require_trusted(host, &request.urls)?;
+    let lists = [&request.urls[..], &state.following().urls, host.urls()];
+    let urls = lists.into_iter().find(|it| !it.is_empty()).unwrap_or_default();
+    Source::first_of(host, urls, 0, |source| source.require(0)).await
+}
+
+/// Fails unless this member may log in at the URLs that a command names.
+pub(crate) fn require_trusted(host: &impl Host, urls: &[String]) -> Result<(), Error> {
     let is_new = |url: &String| !host.urls().contains(url);
-    if !host.settings().may_log_in_anywhere && request.urls.iter().any(is_new) {
+    if !host.settings().may_log_in_anywhere && urls.iter().any(is_new) {
         return Err(Error::obstacle(
             "this cluster has no users, so any client could direct the password of --follow-user to \
              its own server; set --follow-cacert, or put the URLs into --follow",
         ));
     }
-    let lists = [&request.urls[..], &state.following().urls, host.urls()];
-    let urls = lists.into_iter().find(|it| !it.is_empty()).unwrap_or_default();
-    Source::first_of(host, urls, 0, |source| source.require(0)).await
+    Ok(())
 }
 
 /// Returns the step that follows a source from this cluster's revision on.
@@ -193,7 +199,7 @@ pub(crate) async fn stop(host: &impl Host) -> Result<String, Error> {
     let state = current(host).await?;
     let following = state.following();
     let result = match following.phase() {
-        _ if following.counterpart() == 0 => Err(DOES_NOT_FOLLOW),
+        _ if following.counterpart() == 0 && following.urls.is_empty() => Err(DOES_NOT_FOLLOW),
         Phase::Promoting | Phase::TakingOver => Err(IS_PROMOTING),
         Phase::Following if wants_relay(host, &state) => {
             Err("this cluster relays its clients; run `raft-kv follow relay off` first")

@@ -38,7 +38,7 @@ pub fn status(host: &impl Host) -> StatusResponse {
     let mut status = StatusResponse::default();
     status.set_state(match following.phase() {
         Phase::Primary if needs_source => pb::State::Copying,
-        Phase::Primary if following.source == 0 => pb::State::Primary,
+        Phase::Primary if following.source == 0 && following.urls.is_empty() => pb::State::Primary,
         Phase::Primary => pb::State::Promoted,
         Phase::Following if !following.difference.is_empty() => pb::State::Broken,
         Phase::Following if following.is_copying() => pb::State::Copying,
@@ -88,8 +88,11 @@ fn obstacles(
         following.difference.is_empty() && (following.follows() || !status.source_urls.is_empty());
     all.extend(Some(following.obstacle.clone()).filter(|it| is_current && !it.is_empty()));
     if !needs_source(host, state) {
-        let may_serve = |it: &&Error| {
-            matches!(it.cause(), Some(Cause::Replaced | Cause::Refused | Cause::Denied))
+        let may_serve = |it: &&Error| match it.cause() {
+            Some(Cause::Replaced | Cause::Refused | Cause::Denied) => true,
+            // A restored cluster may share its id with the old primary.
+            Some(Cause::OwnCluster) => following.source == 0,
+            _ => false,
         };
         all.extend(contact.old_source_failure.as_ref().filter(may_serve).map(|error| {
             format!(

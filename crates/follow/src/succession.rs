@@ -50,10 +50,9 @@ fn fence_id(following: &Following) -> u64 {
 
 fn is_watching(host: &impl Host, state: &State) -> bool {
     let following = state.following();
-    following.is_primary()
-        && following.source != 0
-        && !following.is_stopped
-        && !(following.urls.is_empty() && host.urls().is_empty())
+    // A restored cluster knows no source, and watches whatever an operator has named.
+    let has_urls = !following.urls.is_empty() || following.source != 0 && !host.urls().is_empty();
+    following.is_primary() && !following.is_stopped && has_urls
 }
 
 /// Watches the old source while this cluster is primary.
@@ -190,8 +189,9 @@ async fn settle(
     }
     let mut successor = pb::Successor::default();
     (successor.cluster_id, successor.generation) = (host.cluster_id(), own.generation());
-    (successor.promoted_revision, successor.was_source_lost) =
-        (own.promoted_at, own.was_source_lost);
+    // A restored cluster does not know which revisions it shares with the other.
+    let common = if own.source == 0 { 0 } else { own.promoted_at };
+    (successor.promoted_revision, successor.was_source_lost) = (common, own.was_source_lost);
     (successor.client_urls, successor.session) = (host.state().client_urls(), status.session);
     let mut request = FenceRequest::default();
     (request.id, request.successor) = (fence_id(&own), Some(successor));

@@ -1,5 +1,6 @@
 //! A promotion without the source.
 
+use crate::attaching::require_trusted;
 use crate::error::{Cause, Error};
 use crate::host::{Host, Progress, State, commit, current, urls};
 use crate::source::{Kind, Source};
@@ -9,6 +10,7 @@ use replica::{FeatureLevel, Following, SKIPPED_REVISIONS};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use wire::checkpoint::following::Phase;
+use wire::log::Start;
 use wire::log::follow_change::Step;
 
 /// The time in which a member notices that its source is gone, and reports that to the others.
@@ -22,6 +24,8 @@ enum Presence {
     Refuses(String),
     /// The source follows this cluster or a lost one, or has stepped down for this one.
     Yields,
+    /// The source follows the cluster with this id and these URLs, and has an obstacle.
+    MayFollow(u64, Vec<String>),
     /// The source follows the cluster at these URLs, which responds.
     Follows(String),
     Fenced,
@@ -45,7 +49,10 @@ pub(crate) async fn take_over(
         && cluster.feature_level >= FeatureLevel::SWITCHOVER;
     let refused = |why: &str| Err(Error::obstacle(why));
     match following.phase() {
-        Phase::Primary | Phase::Fenced if outranks => {}
+        Phase::Primary | Phase::Fenced if outranks => require_trusted(host, &request.urls)?,
+        _ if !request.urls.is_empty() => {
+            return refused("--old-primary is only for a restored cluster that accepts writes");
+        }
         Phase::Primary => return refused("this cluster does not follow another"),
         Phase::Fenced if following.fences == [0] && following.successor.is_none() => {
             return refused("an operator has fenced this cluster; run `raft-kv follow unfence`");
@@ -70,6 +77,10 @@ pub(crate) async fn take_over(
     }
     if matches!(following.phase(), Phase::Primary | Phase::Fenced) {
         commit(host, Step::TakeBack(following.session)).await?;
+        if !request.urls.is_empty() {
+            let urls = request.urls.clone();
+            commit(host, Step::Start(Start { urls, ..Start::default() })).await?;
+        }
         let common = host.state().following().promoted_at;
         return Ok(format!("Promoted with the data of revision {kept}. {}", loss(common)));
     }
@@ -90,15 +101,22 @@ async fn require_silence(
     if cluster == 0 {
         return Ok(());
     }
-    let urls = urls(host);
-    let found = futures_util::future::join_all(urls.iter().map(|url| presence(host, url, cluster)));
+    let found = match presence_at_any(host, &urls(host), cluster).await {
+        // A standby that is stopped or broken does not show whether its own source is lost.
+        Presence::MayFollow(primary, urls) => match presence_at_any(host, &urls, primary).await {
+            Presence::Serves | Presence::Follows(_) => Presence::Follows(urls.join(",")),
+            refuses @ Presence::Refuses(_) => refuses,
+            _ => Presence::Yields,
+        },
+        found => found,
+    };
     // Only then can a planned promotion take this one's place.
     let is_current = following.follows() && following.difference.is_empty();
-    let why = match found.await.into_iter().max().unwrap_or(Presence::Silent) {
+    let why = match found {
         Presence::Serves if is_current => {
             "the source responds; promote without --source-lost, which loses nothing".to_owned()
         }
-        Presence::Yields => return Ok(()),
+        Presence::Yields | Presence::MayFollow(..) => return Ok(()),
         // No generation would fence that primary, because the two do not know each other.
         Presence::Follows(urls) => format!(
             "the source responds, and follows another primary; run `raft-kv follow start {urls}`"
@@ -127,18 +145,21 @@ async fn require_silence(
     Err(Error::Obstacle(why))
 }
 
+async fn presence_at_any(host: &impl Host, urls: &[String], cluster: u64) -> Presence {
+    let found = futures_util::future::join_all(urls.iter().map(|url| presence(host, url, cluster)));
+    found.await.into_iter().max().unwrap_or(Presence::Silent)
+}
+
 async fn presence(host: &impl Host, url: &str, cluster: u64) -> Presence {
     let found = async {
         let source = Source::at(host, url).await?;
         source.require_id(cluster)?;
         if source.is_standby {
             let status = source.follow_status().await?;
-            let has_primary =
-                status.source_cluster_id != host.cluster_id() && status.obstacles.is_empty();
-            return Ok(if has_primary {
-                Presence::Follows(status.source_urls.join(","))
-            } else {
-                Presence::Yields
+            return Ok(match status.source_cluster_id {
+                id if id == host.cluster_id() => Presence::Yields,
+                _ if status.obstacles.is_empty() => Presence::Follows(status.source_urls.join(",")),
+                id => Presence::MayFollow(id, status.source_urls),
             });
         }
         source.revision().await?;

@@ -90,6 +90,12 @@ impl CheckedTarget {
     /// The cause, and what to do. Nothing is left behind.
     pub fn write(self, mut dataset: Dataset, time: &str) -> Result<(), String> {
         report_state(&dataset, time);
+        if dataset.generation > 0 {
+            cli::print_error(
+                "It belongs to a promoted cluster or its standby. If an old primary may return, run \
+                 `raft-kv follow promote --source-lost --force --old-primary=URLS` after the start.",
+            );
+        }
         let found = dataset.store.revision();
         if self.bump > 0 {
             dataset.store = (dataset.store.bumped(self.bump))

@@ -190,14 +190,19 @@ fn second_standby_is_sent_to_the_new_primary_and_cannot_fail_over_beside_it() {
         first.succeeds("follow status").await;
         let start = format!("follow start https://{}", second.cluster.endpoints()[0]);
         assert_prints(&third.run(FAIL_OVER).await, false, &[&start]);
+        // A stopped standby no longer shows that its primary responds.
+        let as_root = format!("--user=root:{}", super::site::PASSWORD);
+        first.succeeds(&format!("follow relay off {as_root}")).await;
+        first.succeeds("follow stop").await;
+        assert_prints(&third.run(FAIL_OVER).await, false, &[&start]);
+        first.succeeds("follow start").await;
+        first.succeeds("follow relay on").await;
         third.succeeds(&start).await;
 
         // With a password, an operator still reaches a relay whose source is fenced.
         stdout(second.run("follow fence").await);
         first.until_obstacle("the source is fenced").await;
-        first
-            .succeeds(&format!("follow promote --yes --user=root:{}", super::site::PASSWORD))
-            .await;
+        first.succeeds(&format!("follow promote --yes {as_root}")).await;
     });
 }
 
@@ -216,5 +221,30 @@ fn cluster_that_is_restored_from_its_lost_successor_can_outrank_it() {
         second.start();
         second.until_state("fenced").await;
         put(&first.bob(), "key-a", "newest").await;
+    });
+}
+
+#[test]
+fn restored_successor_fences_the_old_primary_that_an_operator_names() {
+    block_on(async {
+        let (mut first, mut second) = pair(1, 1).await;
+        first.kill();
+        let url = format!("https://{}", first.cluster.endpoints()[0]);
+        let outrank = format!("{FAIL_OVER} --force --old-primary={url}");
+        assert_prints(&second.run(&outrank).await, false, &["only for a restored cluster"]);
+        second.succeeds(FAIL_OVER).await;
+        let file = second.path("successor.db");
+        stdout(second.run(&format!("snapshot save {file}")).await);
+        restore(&mut second, &file);
+        second.start();
+        second.succeeds(&outrank).await;
+        first.start();
+        first.until_obstacle("may lack any of this one's revisions").await;
+        first.until_state("fenced").await;
+        put(&second.bob(), "key-a", "newest").await;
+        first.succeeds("follow restart --yes").await;
+        first.until_state("following").await;
+        first.succeeds("follow promote --yes").await;
+        second.until_state("following").await;
     });
 }
