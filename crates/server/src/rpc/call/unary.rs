@@ -21,7 +21,8 @@ use crate::rpc::call::sink::{Converter, Response, Transport};
 use crate::rpc::call::slow::Stage;
 use crate::rpc::call::status;
 use bytes::Bytes;
-use futures_util::TryFutureExt as _;
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, TryFutureExt as _};
 use prost::Message;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -31,6 +32,9 @@ use tokio::sync::oneshot::channel;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tonic::Status;
+
+/// The rest of a handler, after a wait.
+type Continuation = Box<dyn FnOnce(Call) + Send>;
 
 /// A call that has not been answered yet. If it is dropped, the client gets [`status::dropped`]. A
 /// response to a client that is gone is discarded.
@@ -142,15 +146,8 @@ impl Call {
             return next(self, charge);
         }
         self.request.end_progress();
-        self.enter(Stage::Queue);
         let charge = Arc::clone(&self.budget).acquire(Resource::Responses, bytes);
-        tokio::spawn(async move {
-            match self.unless_cancelled(async { Ok(charge.await) }).await {
-                Some(Ok(charge)) => next(self, charge),
-                Some(Err(status)) => self.refuse(&status),
-                None => {}
-            }
-        });
+        self.after_stage(Stage::Queue, charge.map(Ok), next);
     }
 
     fn encode(self, message: impl Message + 'static, len: usize, charge: Charge) {
@@ -195,9 +192,23 @@ impl Call {
         next: impl FnOnce(Call, T) + Send + 'static,
     ) {
         self.enter(stage);
+        self.resume_after(result, next);
+    }
+
+    fn resume_after<T: Send + 'static>(
+        self,
+        result: impl Future<Output = Result<T, Status>> + Send + 'static,
+        next: impl FnOnce(Call, T) + Send + 'static,
+    ) {
+        let bind = |value| -> Continuation { Box::new(move |call| next(call, value)) };
+        self.resume_in_task(Box::pin(result.map_ok(bind)));
+    }
+
+    /// Has no type parameters, because each kind of task compiles its own copy of tokio's harness.
+    fn resume_in_task(mut self, next: BoxFuture<'static, Result<Continuation, Status>>) {
         tokio::spawn(async move {
-            match self.unless_cancelled(result).await {
-                Some(Ok(result)) => next(self, result),
+            match self.unless_cancelled(next).await {
+                Some(Ok(next)) => next(self),
                 Some(Err(status)) => self.refuse(&status),
                 None => {}
             }
@@ -242,7 +253,7 @@ impl Call {
         let mut responses = Responses::new(self.response, self.request, self.budget);
         responses.result = self.result;
         let response = responses.response();
-        tokio::spawn(run(send(responses), self.deadline, response));
+        tokio::spawn(run(send(responses).boxed(), self.deadline, response));
     }
 
     /// Waits for a result within the deadline. Returns nothing if the client gives up before.
@@ -390,15 +401,9 @@ impl Call {
             Ok(request) => method(request),
             Err(status) => return self.refuse(&status),
         };
-        tokio::spawn(async move {
-            match self.unless_cancelled(answer).await {
-                Some(Ok((response, charge))) => {
-                    self.result = charge.map(Box::new);
-                    self.answer(Ok(response));
-                }
-                Some(Err(status)) => self.refuse(&status),
-                None => {}
-            }
+        self.resume_after(answer, |mut call, (response, charge)| {
+            call.result = charge.map(Box::new);
+            call.answer(Ok(response));
         });
     }
 }
