@@ -61,6 +61,11 @@ pub fn raise_open_file_limit() {
 
 /// Runs a test on the current thread, concurrently with other tests.
 pub fn block_on(test: impl Future<Output = ()>) {
+    run_boxed(Box::pin(test));
+}
+
+/// Is compiled once, and not for each of the tests.
+fn run_boxed(test: std::pin::Pin<Box<dyn Future<Output = ()> + '_>>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(test);
 }
