@@ -408,12 +408,14 @@ impl StateMachine {
         }
         let before = self.whole_view().cloned();
         let (was_primary, compacted) = (self.cluster.following.is_primary(), self.compacted());
-        let ClusterState { following, auth, times, archived, .. } =
+        let ClusterState { following, auth, times, archived, alarms, .. } =
             Arc::make_mut(&mut self.cluster);
         let is_applied = following.apply(step, &mut self.store, auth);
         if is_applied && matches!(step, Step::Start(start) if start.discards) {
             following.note_discarded(index);
             (*times, *archived) = Default::default();
+            // An alarm waits until space is freed, which a store that was empty before never does.
+            alarms.forget_quotas();
         }
         self.last_whole = following.partial.filter(|it| it.whole_revision > 0).and(before);
         self.is_sweeping |= self.store.compacted() != compacted;

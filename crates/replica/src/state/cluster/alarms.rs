@@ -156,6 +156,11 @@ impl Alarms {
         }
     }
 
+    /// Drops the alarms of the quota, because the store was emptied.
+    pub(crate) fn forget_quotas(&mut self) {
+        self.0.retain(|_, alarm| alarm.cause != AlarmCause::Quota);
+    }
+
     /// Drops the alarms of members that were removed.
     pub(crate) fn forget_removed(&mut self, members: &Members) {
         self.0.retain(|(member, _), _| !members.removed.contains(member));
