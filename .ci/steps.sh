@@ -37,7 +37,7 @@ step() {
 start_beside() {
     rm -f target/ci/beside.status
     export -f $(compgen -A function)
-    nice -n 19 timeout 25m \
+    nice -n 19 timeout 40m \
         bash -c '(set -euo pipefail; "$@"); echo $? >target/ci/beside.status' beside "$@" \
         </dev/null >target/ci/beside.log 2>&1 &
     export beside=$!

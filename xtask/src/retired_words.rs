@@ -28,11 +28,14 @@ pub fn read(list: &str) -> Vec<RetiredWord> {
 pub fn check(retired: &[RetiredWord], source: &Source) -> Vec<Finding> {
     let mut found = Vec::new();
     let lines = source.lines.iter().map(String::as_str);
+    let retired: Vec<_> = retired
+        .iter()
+        .map(|it| (it, it.word.contains(char::is_uppercase), parts(&it.word)))
+        .collect();
     for (number, line) in std::iter::once(source.path.as_str()).chain(lines).enumerate() {
         let words = parts(line);
-        for RetiredWord { word, instead } in retired {
-            let is_name = word.contains(char::is_uppercase);
-            if if is_name { has_word(line, word) } else { words.contains(&parts(word)) } {
+        for (RetiredWord { word, instead }, is_name, spaced) in &retired {
+            if if *is_name { has_word(line, word) } else { words.contains(spaced) } {
                 found.push(format!("{}:{number}: {word}, say {instead}", source.path));
             }
         }

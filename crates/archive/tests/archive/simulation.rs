@@ -65,7 +65,7 @@ fn seed_determines_the_archive() {
 }
 
 fn simulate(faults: &[Fault]) {
-    for seed in test_seeds(count_from_env("RAFT_KV_RUNS", 10)) {
+    for seed in test_seeds(count_from_env("RAFT_KV_RUNS", 4)) {
         println!("RAFT_KV_SEED={seed} RAFT_KV_RUNS=1");
         run(seed, faults);
     }

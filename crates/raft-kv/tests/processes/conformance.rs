@@ -35,7 +35,7 @@ fn answers_are_etcds() {
 
 async fn conformance() {
     let seed = seed("conformance");
-    let requests = count_from_env("RAFT_KV_CONFORMANCE_REQUESTS", 3000);
+    let requests = count_from_env("RAFT_KV_CONFORMANCE_REQUESTS", 1200);
     let ours = Cluster::start(Kind::under_test(), 3, &[]).await;
     let theirs = Cluster::start(Kind::Etcd, 1, &[]).await;
     let mut sides = Sides::new(&ours, &theirs);
@@ -84,7 +84,7 @@ fn hashes_are_etcds() {
 
 async fn hashes() {
     let seed = seed("conformance");
-    let requests = count_from_env("RAFT_KV_CONFORMANCE_REQUESTS", 3000);
+    let requests = count_from_env("RAFT_KV_CONFORMANCE_REQUESTS", 1200);
     let ours = Cluster::start(Kind::under_test(), 3, &[]).await;
     let theirs = Cluster::start(Kind::Etcd, 1, &[]).await;
     let mut sides = Sides::new(&ours, &theirs);

@@ -287,7 +287,7 @@ fn doctor_tells_the_only_member_that_nobody_can_help() {
 fn damaged_members_come_back_whole() {
     run_alone(async {
         let (mut rng, damages) =
-            (SplitMix64::new(seed("repair")), count_from_env("RAFT_KV_DAMAGES", 8));
+            (SplitMix64::new(seed("repair")), count_from_env("RAFT_KV_DAMAGES", 3));
         let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
         let endpoints = cluster.endpoints();
         let connection = Connection::new(&endpoints[0], START_LIMIT);

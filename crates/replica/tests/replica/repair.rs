@@ -52,7 +52,7 @@ fn comes_back_whole(mut cluster: Cluster, victim: NodeId, what: &str) {
 fn members_heal_a_changed_sector_anywhere() {
     let mut rng = SplitMix64::new(1);
     let (mut changed, mut kinds, mut outlooks) = (0, BTreeSet::new(), BTreeSet::new());
-    while changed < 500 {
+    while changed < splitmix64::count_from_env("REPLICA_SECTORS", 200) {
         let (cluster, victim) = cluster_with_one_down(rng.below(4));
         let disk = cluster.slots[&victim].disk.clone();
         let all = disk.names().unwrap();

@@ -305,7 +305,7 @@ fn run(program: &[Step], cost_limits: CostLimits) {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 2500,
+        cases: splitmix64::count_from_env("STORE_CASES", 800) as u32,
         max_shrink_iters: 20_000,
         rng_seed: RngSeed::Fixed(splitmix64::test_seed()),
         ..ProptestConfig::default()

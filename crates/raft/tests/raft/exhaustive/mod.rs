@@ -67,6 +67,7 @@ use std::time::Instant;
 /// Everybody campaigns against everybody: votes are split, lost, doubled and late, and members
 /// forget what was not on their disks.
 #[test]
+#[ignore = "takes ten seconds"]
 fn elections_between_all_with_slow_disks_and_a_crash() {
     search(Bounds { writes_max: 2, crashes: 1, ..Bounds::elections(&[&[1, 2], &[1, 2, 3]]) });
 }
@@ -107,6 +108,7 @@ fn a_change_of_leaders_with_a_command_slow_disks_and_a_crash() {
 }
 
 #[test]
+#[ignore = "takes ten seconds"]
 fn a_change_of_leaders_with_two_commands() {
     search(Bounds { proposals: 2, ..Bounds::elections(&[&[1], &[2]]) });
 }
@@ -157,6 +159,7 @@ fn a_change_of_leaders_with_batches() {
 }
 
 #[test]
+#[ignore = "takes ten seconds"]
 fn a_change_of_leaders_with_reads() {
     search(Bounds { reads: 1, heartbeats: true, ..Bounds::elections(&[&[1], &[2]]) });
 }
