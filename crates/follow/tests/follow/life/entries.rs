@@ -138,6 +138,10 @@ impl World {
         if before.counterpart() != other.id.get() {
             life.side(side).predecessor = None;
         }
+        // Only clocks could order two promotions of which neither knows the other.
+        if before.counterpart() == 0 && before.generation() < other.following().generation() {
+            life.newest = None;
+        }
     }
 
     fn note_promotion(&self, side: Side) {
