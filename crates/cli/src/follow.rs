@@ -42,7 +42,7 @@ pub enum FollowCommand {
         /// overrule a source that responds but cannot be followed
         #[arg(long)]
         force: bool,
-        /// At a restored cluster: client URLs of an old primary, which is fenced whenever it returns
+        /// At a restored cluster: client URLs of a lost primary, to fence it if it returns
         #[arg(long, value_name = "URLS", value_delimiter = ',', requires_all = ["source_lost", "force"])]
         old_primary: Vec<String>,
     },
@@ -259,6 +259,8 @@ fn as_text(status: &StatusResponse) -> String {
         let how = if status.was_source_lost { "without" } else { "from" };
         let (revision, source) = (status.promoted_revision, status.source_cluster_id);
         lines.push(("promoted", format!("at revision {revision}, {how} cluster {source:x}")));
+    } else if status.state() == State::Promoted {
+        lines.push(("replaces", format!("the cluster at {}", status.source_urls.join(","))));
     }
     lines.extend(status.obstacles.iter().map(|it| ("obstacle", it.clone())));
     lines.extend((!status.next_step.is_empty()).then(|| ("next", status.next_step.clone())));

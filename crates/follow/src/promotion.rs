@@ -11,7 +11,7 @@ use crate::source::{Kind, Source};
 use crate::verification::verify_with;
 use bytes::Bytes;
 use proto::etcdserverpb::AlarmType;
-use proto::follow::{RunRequest, State};
+use proto::follow::{RunRequest, State, StatusResponse};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
@@ -66,7 +66,7 @@ pub(crate) async fn promote<H: Host>(
         }
     }
     let revision = catch_up_with(host, &source, LAG_MAX).await?.store.revision().0;
-    let warning = compaction_warning(host);
+    let warning = format!("{}{}", compaction_warning(host), watch_warning(host, &source).await);
     if request.is_dry_run {
         return Ok(format!(
             "Ready for promotion at revision {revision}. Nothing was changed.{warning}"
@@ -90,6 +90,23 @@ pub(crate) async fn promote<H: Host>(
     Ok(format!(
         "Promoted at revision {revision}. Writes paused for at most {milliseconds} ms. {reversal}{warning}"
     ))
+}
+
+/// Returns a warning if the source watches a third cluster, because that ends with its time as primary.
+async fn watch_warning(host: &impl Host, source: &Source<impl Connection>) -> String {
+    let status = if source.kind == Kind::RaftKv { source.follow_status().await.ok() } else { None };
+    // Only a promoted cluster that still watches has a next step.
+    let watches = |it: &StatusResponse| {
+        it.state() == State::Promoted
+            && !it.next_step.is_empty()
+            && it.source_cluster_id != host.cluster_id()
+    };
+    status.filter(watches).map_or_else(String::new, |it| {
+        format!(
+            " Warning: this cluster will not fence the earlier primary at {}; keep that one stopped or fenced.",
+            it.source_urls.join(",")
+        )
+    })
 }
 
 /// Waits until the old primary follows this cluster or has failed to, and describes that.

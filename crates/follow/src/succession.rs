@@ -26,6 +26,9 @@ use wire::log::{Attach, Start, StepDown};
 /// The pause after a denied login, each of which costs the other cluster a password check.
 const DENIED_PAUSE: Duration = Duration::from_secs(5);
 
+/// The looks at one URL of a restored cluster's list, whose next URL may lead to another cluster.
+const LOOKS_PER_URL: usize = 3;
+
 /// Returns the generation in a status. Release 0.2.0 reports only its last promotion.
 pub(crate) fn generation_of(status: &StatusResponse) -> i64 {
     implied_generation(status.promoted_revision, status.was_source_lost).max(status.generation)
@@ -68,20 +71,22 @@ pub(crate) async fn watch_old_source(host: &impl Host) -> Infallible {
                 Err(_) if source.is_standby => source.require(0),
                 checked => checked,
             };
-            let looked: Result<Infallible, Error> = async {
+            let looked: Result<(), Error> = async {
                 let source =
                     Source::first_of(host, &urls(host), connections, is_old_source).await?;
-                loop {
+                for _ in 0..if following.source == 0 { LOOKS_PER_URL } else { usize::MAX } {
                     look_at(host, &source, following.session).await?;
                     host.note_old_source(None);
                     sleep(FENCE_PAUSE).await;
                 }
+                Ok(())
             }
             .await;
             // A failure is usual, because the old source may be gone for ever.
-            let Err(error) = looked;
-            host.note_old_source(Some(error.clone()));
-            sleep(if error.is_denial() { DENIED_PAUSE } else { FENCE_PAUSE }).await;
+            if let Err(error) = looked {
+                host.note_old_source(Some(error.clone()));
+                sleep(if error.is_denial() { DENIED_PAUSE } else { FENCE_PAUSE }).await;
+            }
         };
         let has_changed = |state: &State| {
             let now = state.following();
@@ -107,8 +112,9 @@ async fn look_at(
         let status = source.follow_status().await?;
         if is_standby(&status) {
             // It is a standby now, so its own writes are gone.
-            if !before.following.obstacle.is_empty() {
-                report(host, session, Finding::Obstacle(String::new())).await?;
+            let text = third_primary(host, &status).unwrap_or_default();
+            if before.following.obstacle != text {
+                report(host, session, Finding::Obstacle(text)).await?;
             }
             return Ok(());
         }
@@ -135,6 +141,18 @@ async fn look_at(
         report(host, session, Finding::Obstacle(text)).await?;
     }
     Ok(())
+}
+
+/// Describes the primary of an old source that is a standby now, unless that is this cluster. No
+/// generation can show whether it has this cluster's data or is unrelated, so an operator decides.
+fn third_primary(host: &impl Host, status: &StatusResponse) -> Option<String> {
+    let primary = status.source_cluster_id;
+    (primary != 0 && primary != host.cluster_id()).then(|| {
+        format!(
+            "the old source follows cluster {primary:x}, which may accept writes too. Run `raft-kv \
+             follow fence` at one of the two. If that cluster is unrelated, run `raft-kv follow stop` here"
+        )
+    })
 }
 
 /// Returns the current state, unless this cluster has been fenced so that the other can take over.
@@ -168,8 +186,10 @@ async fn settle(
     if is_superseded_by_other {
         return Ok(true);
     }
-    if !has_own_fence && is_newer(status, host, &own) {
-        let is_from_here = status.source_cluster_id == host.cluster_id();
+    let is_from_here = status.source_cluster_id == host.cluster_id();
+    // An operator has named it as older, which a restored cluster's generation may not show.
+    let is_named = own.source == 0 && !is_from_here;
+    if !has_own_fence && !is_named && is_newer(status, host, &own) {
         let successor = Successor {
             cluster: status.cluster_id,
             generation: generation_of(status),
@@ -188,7 +208,9 @@ async fn settle(
         warn!("the old source accepts writes; fencing it");
     }
     let mut successor = pb::Successor::default();
-    (successor.cluster_id, successor.generation) = (host.cluster_id(), own.generation());
+    let outranked = if is_named { generation_of(status) } else { 0 };
+    (successor.cluster_id, successor.generation) =
+        (host.cluster_id(), own.generation().max(outranked));
     // A restored cluster does not know which revisions it shares with the other.
     let common = if own.source == 0 { 0 } else { own.promoted_at };
     (successor.promoted_revision, successor.was_source_lost) = (common, own.was_source_lost);

@@ -49,7 +49,7 @@ pub(crate) async fn take_over(
         && cluster.feature_level >= FeatureLevel::SWITCHOVER;
     let refused = |why: &str| Err(Error::obstacle(why));
     match following.phase() {
-        Phase::Primary | Phase::Fenced if outranks => require_trusted(host, &request.urls)?,
+        Phase::Primary | Phase::Fenced if outranks => require_absence(host, &request.urls).await?,
         _ if !request.urls.is_empty() => {
             return refused("--old-primary is only for a restored cluster that accepts writes");
         }
@@ -66,6 +66,13 @@ pub(crate) async fn take_over(
         }
         Phase::TakingOver => {}
     }
+    // A repeated command only corrects the URLs, and so keeps the history.
+    if following.is_primary() && following.promoted_at > 0 && !request.urls.is_empty() {
+        if !request.is_dry_run {
+            watch(host, &request.urls).await?;
+        }
+        return Ok("This cluster was promoted already; only the URLs change.".to_owned());
+    }
     if request.is_dry_run {
         let contact = host.contact();
         let age = format!(", which was current {} s ago", contact.lag.as_secs());
@@ -78,8 +85,7 @@ pub(crate) async fn take_over(
     if matches!(following.phase(), Phase::Primary | Phase::Fenced) {
         commit(host, Step::TakeBack(following.session)).await?;
         if !request.urls.is_empty() {
-            let urls = request.urls.clone();
-            commit(host, Step::Start(Start { urls, ..Start::default() })).await?;
+            watch(host, &request.urls).await?;
         }
         let common = host.state().following().promoted_at;
         return Ok(format!("Promoted with the data of revision {kept}. {}", loss(common)));
@@ -89,6 +95,25 @@ pub(crate) async fn take_over(
     let state = host.until(|state| state.following().phase() != Phase::TakingOver).await;
     let kept = state.following().promoted_at;
     Ok(format!("Promoted with the data of revision {kept}. {}", loss(kept)))
+}
+
+async fn watch(host: &impl Host, urls: &[String]) -> Result<(), Error> {
+    commit(host, Step::Start(Start { urls: urls.to_vec(), ..Start::default() })).await
+}
+
+/// Fails unless nothing responds at the URLs of an old primary. Its id is unknown, so a typo could
+/// otherwise fence an unrelated cluster.
+async fn require_absence(host: &impl Host, urls: &[String]) -> Result<(), Error> {
+    require_trusted(host, urls)?;
+    let look = async |url: &String| match Source::at(host, url).await {
+        Err(error) if error.cause() == Some(Cause::NoResponse) => Ok(()),
+        Err(error) => Err(Error::Obstacle(format!("cannot use --old-primary: {error}"))),
+        Ok(Source { cluster, .. }) => Err(Error::Obstacle(format!(
+            "cluster {cluster:x} responds at {url}; if that is the old primary, stop it first. \
+             Otherwise correct --old-primary"
+        ))),
+    };
+    futures_util::future::join_all(urls.iter().map(look)).await.into_iter().collect()
 }
 
 async fn require_silence(
@@ -105,8 +130,9 @@ async fn require_silence(
         // A standby that is stopped or broken does not show whether its own source is lost.
         Presence::MayFollow(primary, urls) => match presence_at_any(host, &urls, primary).await {
             Presence::Serves | Presence::Follows(_) => Presence::Follows(urls.join(",")),
+            Presence::Silent | Presence::Yields => Presence::Yields,
+            Presence::Fenced | Presence::MayFollow(..) => Presence::Fenced,
             refuses @ Presence::Refuses(_) => refuses,
-            _ => Presence::Yields,
         },
         found => found,
     };
@@ -126,9 +152,11 @@ async fn require_silence(
         Presence::Serves => "the source responds, and accepts writes; stop it, or add --force to \
                              fence it and continue with this cluster's data"
             .to_owned(),
-        Presence::Fenced => "the source responds, but is fenced; see `raft-kv follow status`. Add \
-                             --force if no other cluster accepts writes"
-            .to_owned(),
+        Presence::Fenced => {
+            "the source or its primary responds, but is fenced; see `raft-kv follow \
+                             status`. Add --force if no other cluster accepts writes"
+                .to_owned()
+        }
         Presence::Refuses(error) if !is_forced => format!(
             "the source responds, but {error}. Correct that, and promote without --source-lost. If \
              another server or a proxy has its address, add --force"

@@ -237,7 +237,21 @@ fn restored_successor_fences_the_old_primary_that_an_operator_names() {
         stdout(second.run(&format!("snapshot save {file}")).await);
         restore(&mut second, &file);
         second.start();
+        let own =
+            format!("{FAIL_OVER} --force --old-primary=https://{}", second.cluster.endpoints()[0]);
+        second.succeeds("follow status").await;
+        assert_prints(&second.run(&own).await, false, &["this cluster's id"]);
+        assert_prints(&second.run(&outrank.replace("https", "htps")).await, false, &["cannot use"]);
+        first.start();
+        first.succeeds("follow status").await;
+        assert_prints(&second.run(&outrank).await, false, &["stop it first"]);
+        // Its generation is now higher than the restored cluster's will be.
+        for _ in 0..3 {
+            first.succeeds(&format!("{FAIL_OVER} --force")).await;
+        }
+        first.kill();
         second.succeeds(&outrank).await;
+        assert!(second.succeeds(&outrank).await.contains("only the URLs change"));
         first.start();
         first.until_obstacle("may lack any of this one's revisions").await;
         first.until_state("fenced").await;
@@ -246,5 +260,25 @@ fn restored_successor_fences_the_old_primary_that_an_operator_names() {
         first.until_state("following").await;
         first.succeeds("follow promote --yes").await;
         second.until_state("following").await;
+    });
+}
+
+#[test]
+fn failover_of_a_second_standby_beside_another_primary_is_refused_or_an_obstacle() {
+    block_on(async {
+        let (mut first, second) = pair(1, 1).await;
+        let third = first.start_follower(1, &[]).await;
+        second.succeeds("follow promote --yes").await;
+        first.until_state("following").await;
+        let fourth = second.start_follower(1, &[]).await;
+        assert!(fourth.succeeds("follow promote --dry-run").await.contains("will not fence"));
+        stdout(second.run("follow fence").await);
+        first.until_obstacle("the source is fenced").await;
+        assert_prints(&third.run(FAIL_OVER).await, false, &["is fenced"]);
+        second.succeeds("follow unfence --yes").await;
+        first.kill();
+        third.succeeds(FAIL_OVER).await;
+        first.start();
+        third.until_obstacle("which may accept writes too").await;
     });
 }
