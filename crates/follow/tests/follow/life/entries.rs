@@ -138,8 +138,9 @@ impl World {
         if before.counterpart() != other.id.get() {
             life.side(side).predecessor = None;
         }
-        // Only clocks could order two promotions of which neither knows the other.
-        if before.counterpart() == 0 && before.generation() < other.following().generation() {
+        // Both skip the same number of revisions, so only clocks could order two such promotions.
+        let known = before.successor.map_or(0, |it| it.generation).max(before.generation());
+        if other.following().was_source_lost && known < other.following().generation() {
             life.newest = None;
         }
     }
