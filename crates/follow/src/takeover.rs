@@ -79,15 +79,8 @@ pub(crate) async fn take_over(
         let age = if contact.source_revision > 0 && following.follows() { &age } else { "" };
         return Ok(format!("Promotion would keep revision {kept}{age}. {}", loss(kept)));
     }
-    if following.is_primary() {
-        commit(host, Step::Fence(0)).await?;
-    }
     if matches!(following.phase(), Phase::Primary | Phase::Fenced) {
-        commit(host, Step::TakeBack(following.session)).await?;
-        if !request.urls.is_empty() {
-            watch(host, &request.urls).await?;
-        }
-        let common = host.state().following().promoted_at;
+        let common = take_back(host, following, &request.urls).await?;
         return Ok(format!("Promoted with the data of revision {kept}. {}", loss(common)));
     }
     commit(host, Step::TakeOver(true)).await?;
@@ -95,6 +88,18 @@ pub(crate) async fn take_over(
     let state = host.until(|state| state.following().phase() != Phase::TakingOver).await;
     let kept = state.following().promoted_at;
     Ok(format!("Promoted with the data of revision {kept}. {}", loss(kept)))
+}
+
+/// Promotes a cluster that has its own data. Returns the last revision that its successor has too.
+async fn take_back(host: &impl Host, following: &Following, urls: &[String]) -> Result<i64, Error> {
+    if following.is_primary() {
+        commit(host, Step::Fence(0)).await?;
+    }
+    commit(host, Step::TakeBack(following.session)).await?;
+    if !urls.is_empty() {
+        watch(host, urls).await?;
+    }
+    Ok(host.state().following().promoted_at)
 }
 
 async fn watch(host: &impl Host, urls: &[String]) -> Result<(), Error> {
@@ -153,8 +158,8 @@ async fn require_silence(
                              fence it and continue with this cluster's data"
             .to_owned(),
         Presence::Fenced => {
-            "the source or its primary responds, but is fenced; see `raft-kv follow \
-                             status`. Add --force if no other cluster accepts writes"
+            "the source or its primary responds, but is fenced; see `raft-kv follow status`. Add \
+             --force if no other cluster accepts writes"
                 .to_owned()
         }
         Presence::Refuses(error) if !is_forced => format!(
