@@ -259,8 +259,9 @@ fn as_text(status: &StatusResponse) -> String {
         let how = if status.was_source_lost { "without" } else { "from" };
         let (revision, source) = (status.promoted_revision, status.source_cluster_id);
         lines.push(("promoted", format!("at revision {revision}, {how} cluster {source:x}")));
-    } else if status.state() == State::Promoted {
-        lines.push(("replaces", format!("the cluster at {}", status.source_urls.join(","))));
+    }
+    if status.state() == State::Promoted && !status.rivals.is_empty() {
+        lines.push(("watches", rival_urls(status).join(",")));
     }
     lines.extend(status.obstacles.iter().map(|it| ("obstacle", it.clone())));
     lines.extend((!status.next_step.is_empty()).then(|| ("next", status.next_step.clone())));
@@ -269,6 +270,10 @@ fn as_text(status: &StatusResponse) -> String {
         format!("{:10}{}\n", format!("{name}:"), value.replace(char::is_control, " "))
     };
     lines.iter().map(line).collect()
+}
+
+fn rival_urls(status: &StatusResponse) -> Vec<String> {
+    status.rivals.iter().flat_map(|it| it.client_urls.clone()).collect()
 }
 
 fn as_json(status: &StatusResponse) -> Object {
@@ -286,5 +291,6 @@ fn as_json(status: &StatusResponse) -> Object {
         .field("obstacles", &status.obstacles)
         .field("generation", status.generation)
         .field("successor_cluster_id", format!("{:x}", status.successor_cluster_id))
+        .field("watched_urls", &rival_urls(status))
         .field("next_step", &status.next_step)
 }

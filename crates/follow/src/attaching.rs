@@ -199,13 +199,13 @@ pub(crate) async fn stop(host: &impl Host) -> Result<String, Error> {
     let state = current(host).await?;
     let following = state.following();
     let result = match following.phase() {
-        _ if following.counterpart() == 0 && following.urls.is_empty() => Err(DOES_NOT_FOLLOW),
+        _ if following.counterpart() == 0 && following.rivals.is_empty() => Err(DOES_NOT_FOLLOW),
         Phase::Promoting | Phase::TakingOver => Err(IS_PROMOTING),
         Phase::Following if wants_relay(host, &state) => {
             Err("this cluster relays its clients; run `raft-kv follow relay off` first")
         }
         Phase::Primary => {
-            Ok("This cluster no longer watches its old source, and will not fence it.")
+            Ok("This cluster no longer watches earlier primaries, and will not fence them.")
         }
         Phase::Following | Phase::Fenced => Ok(
             "Stopped following. The cluster keeps its data, and accepts no writes; `raft-kv follow \

@@ -59,8 +59,8 @@ pub trait Host: Member {
     /// Returns the findings of its probes of the source, and of the other members' probes.
     fn contact(&self) -> Contact;
 
-    /// Keeps the result of its last look at the old source, for [`Contact::old_source_failure`].
-    fn note_old_source(&self, failure: Option<Error>);
+    /// Keeps the result of its last look at the rival with this number, for [`Contact::of_rivals`].
+    fn note_rival(&self, number: usize, obstacle: Option<String>);
 
     /// Returns whether it has recently relayed a request with this [key](crate::key_hash) or
     /// [lease](crate::lease_hash).
@@ -106,8 +106,8 @@ pub struct Contact {
     pub source_kind: Option<Kind>,
     /// The client URLs that the source advertises.
     pub source_client_urls: Vec<String>,
-    /// After a promotion: the reason why the last look at the old source has failed.
-    pub old_source_failure: Option<Error>,
+    /// After a promotion: the obstacles that the last looks at earlier primaries have found.
+    pub of_rivals: Vec<String>,
     /// Whether this member has a leader.
     pub has_quorum: bool,
     /// Whether the leader has reported that it does not reach the source.

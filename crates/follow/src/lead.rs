@@ -9,7 +9,7 @@ use crate::settings::{self, poll, poll_users, refresh_users};
 use crate::source::Source;
 use crate::spool::Spool;
 use crate::status::needs_source;
-use crate::{direct_clients, fences, succession};
+use crate::{direct_clients, fences, rivals, succession};
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -37,12 +37,12 @@ pub async fn lead(host: &impl Host, progress: Progress<'_>) -> Infallible {
     }
 }
 
-/// Keeps one primary among this cluster and its old source, and takes part in the checks of
+/// Keeps one primary among this cluster and its rivals, and takes part in the checks of
 /// promotions. Every member runs it, whether it leads or not.
 pub async fn guard(host: &impl Host) -> Infallible {
     tokio::select! {
         biased;
-        never = succession::watch_old_source(host) => never,
+        never = rivals::watch_all(host) => never,
         never = succession::follow_successor(host) => never,
         never = direct_clients::explain(host) => never,
     }

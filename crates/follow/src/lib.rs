@@ -36,6 +36,7 @@ mod limits;
 mod operations;
 mod promotion;
 mod relay;
+mod rivals;
 mod sampling;
 mod settings;
 mod source;

@@ -6,12 +6,12 @@ use crate::fences::lift_given_up;
 use crate::host::{Connection, Host, Member, Progress, commit, current};
 use crate::limits::{compaction_warning, refuse_lower_limits};
 use crate::operations::{catch_up_with, connect_following};
-use crate::settings;
 use crate::source::{Kind, Source};
 use crate::verification::verify_with;
+use crate::{rivals, settings};
 use bytes::Bytes;
 use proto::etcdserverpb::AlarmType;
-use proto::follow::{RunRequest, State, StatusResponse};
+use proto::follow::{RunRequest, State};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
@@ -65,8 +65,9 @@ pub(crate) async fn promote<H: Host>(
             users = settings::encode_users(host, &auth)?;
         }
     }
+    rivals::copy(host, &source, following.session).await?;
     let revision = catch_up_with(host, &source, LAG_MAX).await?.store.revision().0;
-    let warning = format!("{}{}", compaction_warning(host), watch_warning(host, &source).await);
+    let warning = compaction_warning(host);
     if request.is_dry_run {
         return Ok(format!(
             "Ready for promotion at revision {revision}. Nothing was changed.{warning}"
@@ -90,23 +91,6 @@ pub(crate) async fn promote<H: Host>(
     Ok(format!(
         "Promoted at revision {revision}. Writes paused for at most {milliseconds} ms. {reversal}{warning}"
     ))
-}
-
-/// Returns a warning if the source watches a third cluster, because that ends with its time as primary.
-async fn watch_warning(host: &impl Host, source: &Source<impl Connection>) -> String {
-    let status = if source.kind == Kind::RaftKv { source.follow_status().await.ok() } else { None };
-    // Only a promoted cluster that still watches has a next step.
-    let watches = |it: &StatusResponse| {
-        it.state() == State::Promoted
-            && !it.next_step.is_empty()
-            && it.source_cluster_id != host.cluster_id()
-    };
-    status.filter(watches).map_or_else(String::new, |it| {
-        format!(
-            " Warning: this cluster will not fence the earlier primary at {}; keep that one stopped or fenced.",
-            it.source_urls.join(",")
-        )
-    })
 }
 
 /// Waits until the old primary follows this cluster or has failed to, and describes that.

@@ -3,6 +3,7 @@
 use crate::download::{AVOID_BALANCER, Download};
 use crate::error::Error;
 use crate::host::{self, Connection, Host, Member};
+use crate::rivals;
 use crate::source::{Kind, Source, implemented};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
@@ -44,9 +45,9 @@ struct Listing {
     is_current: bool,
 }
 
-/// Keeps the leases, the compacted revision, the quotas and the rates current.
+/// Keeps the leases, the compacted revision, the quotas, the rates and the rivals current.
 pub(crate) async fn poll(
-    member: &impl Member,
+    member: &impl Host,
     source: &Source<impl Connection>,
     session: u64,
 ) -> Result<Infallible, Error> {
@@ -65,6 +66,7 @@ pub(crate) async fn poll(
         settings.compacted = compacted.filter(|it| member.state().has_reached(*it)).unwrap_or(0);
         commit(member, session, settings).await?;
         copy_limits(member, source).await?;
+        rivals::copy(member, source, session).await?;
         sleep(pause.clamp(POLL_PAUSE, 10 * POLL_PAUSE)).await;
     }
 }

@@ -4,9 +4,10 @@ use crate::error::{Cause, Error};
 use crate::host::{Contact, Host, State, urls};
 use crate::source::Kind;
 use proto::follow::{self as pb, StatusResponse};
+use std::collections::BTreeSet;
 use std::time::Duration;
-use wire::checkpoint::Successor;
 use wire::checkpoint::following::Phase;
+use wire::checkpoint::{Rival, Successor};
 
 /// The lag from which the copy is stale.
 pub const STALE_LAG: Duration = Duration::from_secs(30);
@@ -38,7 +39,9 @@ pub fn status(host: &impl Host) -> StatusResponse {
     let mut status = StatusResponse::default();
     status.set_state(match following.phase() {
         Phase::Primary if needs_source => pb::State::Copying,
-        Phase::Primary if following.source == 0 && following.urls.is_empty() => pb::State::Primary,
+        Phase::Primary if following.source == 0 && following.rivals.is_empty() => {
+            pb::State::Primary
+        }
         Phase::Primary => pb::State::Promoted,
         Phase::Following if !following.difference.is_empty() => pb::State::Broken,
         Phase::Following if following.is_copying() => pb::State::Copying,
@@ -64,9 +67,17 @@ pub fn status(host: &impl Host) -> StatusResponse {
         (status.source_revision, status.lag_milliseconds) =
             (contact.source_revision, contact.lag.as_millis() as u64);
     }
+    status.rivals = following.rivals.iter().map(described).collect();
     status.obstacles = obstacles(host, &state, &contact, &status);
     status.next_step = next_step(&state, &contact, &status);
     status
+}
+
+fn described(rival: &Rival) -> pb::Rival {
+    let mut described = pb::Rival::default();
+    (described.cluster_id, described.common_revision) = (rival.cluster, rival.common_revision);
+    described.client_urls.clone_from(&rival.urls);
+    described
 }
 
 fn obstacles(
@@ -88,18 +99,7 @@ fn obstacles(
         following.difference.is_empty() && (following.follows() || !status.source_urls.is_empty());
     all.extend(Some(following.obstacle.clone()).filter(|it| is_current && !it.is_empty()));
     if !needs_source(host, state) {
-        let may_serve = |it: &&Error| match it.cause() {
-            Some(Cause::Replaced | Cause::Refused | Cause::Denied) => true,
-            // A restored cluster may share its id with the old primary.
-            Some(Cause::OwnCluster) => following.source == 0,
-            _ => false,
-        };
-        all.extend(contact.old_source_failure.as_ref().filter(may_serve).map(|error| {
-            format!(
-                "a server at the old source's address may accept writes, and cannot be fenced: \
-                 {error}. Run `raft-kv follow fence` there, or else `raft-kv follow stop` here"
-            )
-        }));
+        all.extend(BTreeSet::from_iter(&contact.of_rivals).into_iter().cloned());
         return all;
     }
     if following.is_stopped {
@@ -146,8 +146,9 @@ fn superseded(Successor { cluster, common_revision, .. }: Successor, revision: i
 fn next_step(state: &State, contact: &Contact, status: &StatusResponse) -> String {
     let following = state.following();
     let cause = contact.failure.as_ref().and_then(Error::cause);
+    let watches_source = !following.is_stopped && !status.source_urls.is_empty();
     let text = match status.state() {
-        pb::State::Promoted if !following.is_stopped && !status.source_urls.is_empty() => {
+        pb::State::Promoted if watches_source || !following.rivals.is_empty() => {
             "send all clients here. If the old source will not be a standby, stop it, and then run \
              `raft-kv follow stop`"
         }

@@ -1,33 +1,34 @@
 //! Keeps one primary among two clusters that reach each other.
 //!
-//! A promoted cluster watches its old source. The one with the lower generation is fenced, and records
+//! A promoted cluster watches its [rivals]. Of two, the one with the lower generation is fenced, and records
 //! the other as its successor. After a planned promotion it then follows that successor. Every member
 //! does this work, because the leader may be the one that lacks the link.
 
 use crate::dialling::is_standby;
 use crate::error::Error;
 use crate::fences::FENCE_PAUSE;
-use crate::host::{Connection, Host, Member, State, commit, current, report, urls};
+use crate::host::{Connection, Host, Member, State, commit, current, report};
 use crate::promotion::first_attempt;
+use crate::rivals;
 use crate::source::{Kind, Source};
 use crate::status::needs_source;
 use proto::follow::{self as pb, FenceRequest, StatusResponse};
 use replica::{Following, implied_generation};
 use std::convert::Infallible;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::Status;
 use tracing::{info, warn};
-use wire::checkpoint::Successor;
+use wire::checkpoint::{Rival, Successor};
 use wire::log::follow_change::Step;
 use wire::log::follow_report::Finding;
 use wire::log::{Attach, Start, StepDown};
 
 /// The pause after a denied login, each of which costs the other cluster a password check.
-const DENIED_PAUSE: Duration = Duration::from_secs(5);
+pub(crate) const DENIED_PAUSE: Duration = Duration::from_secs(5);
 
-/// The looks at one URL of a restored cluster's list, whose next URL may lead to another cluster.
-const LOOKS_PER_URL: usize = 3;
+const RECOVERY: &str = "Move its clients here. Then run `raft-kv follow restart` there, or stop it and \
+    run `raft-kv follow stop` here";
 
 /// Returns the generation in a status. Release 0.2.0 reports only its last promotion.
 pub(crate) fn generation_of(status: &StatusResponse) -> i64 {
@@ -46,80 +47,35 @@ fn is_newer(status: &StatusResponse, host: &impl Host, own: &Following) -> bool 
         > (own.generation(), own.promoted_at > 0, host.cluster_id())
 }
 
-/// Returns the id with which a promoted cluster fences its old source.
+/// Returns the id with which a promoted cluster fences its rivals.
 fn fence_id(following: &Following) -> u64 {
     following.standing_attempt().unwrap_or(following.next_attempt()).max(1)
 }
 
-fn is_watching(host: &impl Host, state: &State) -> bool {
-    let following = state.following();
-    // A restored cluster knows no source, and watches whatever an operator has named.
-    let has_urls = !following.urls.is_empty() || following.source != 0 && !host.urls().is_empty();
-    following.is_primary() && !following.is_stopped && has_urls
-}
-
-/// Watches the old source while this cluster is primary.
-pub(crate) async fn watch_old_source(host: &impl Host) -> Infallible {
-    let mut connections = 0;
-    loop {
-        let cluster = host.until(|state| is_watching(host, state)).await.cluster;
-        let following = &cluster.following;
-        connections += 1;
-        let watched = async {
-            let is_old_source = |source: &Source<_>| match source.require_id(following.source) {
-                // The old machines may have become a standby with another id.
-                Err(_) if source.is_standby => source.require(0),
-                checked => checked,
-            };
-            let looked: Result<(), Error> = async {
-                let source =
-                    Source::first_of(host, &urls(host), connections, is_old_source).await?;
-                for _ in 0..if following.source == 0 { LOOKS_PER_URL } else { usize::MAX } {
-                    look_at(host, &source, following.session).await?;
-                    host.note_old_source(None);
-                    sleep(FENCE_PAUSE).await;
-                }
-                Ok(())
-            }
-            .await;
-            // A failure is usual, because the old source may be gone for ever.
-            if let Err(error) = looked {
-                host.note_old_source(Some(error.clone()));
-                sleep(if error.is_denial() { DENIED_PAUSE } else { FENCE_PAUSE }).await;
-            }
-        };
-        let has_changed = |state: &State| {
-            let now = state.following();
-            !is_watching(host, state)
-                || (now.session, &now.urls) != (following.session, &following.urls)
-        };
-        tokio::select! {
-            biased;
-            _ = host.until(has_changed) => host.note_old_source(None),
-            () = watched => {}
-        }
-    }
-}
-
-/// Fences the older of the two clusters, and reports writes that only the old source has.
-async fn look_at(
+/// Fences the older of this cluster and a rival. Returns an obstacle that lasts until the next look.
+pub(crate) async fn look_at(
     host: &impl Host,
     source: &Source<impl Connection>,
+    rival: &Rival,
     session: u64,
-) -> Result<(), Error> {
-    let before = host.state().cluster;
+) -> Result<Option<String>, Error> {
+    let before = &host.state().cluster.following;
+    let (is_old_source, mut third_primary) = (rivals::is_old_source(before, rival), None);
     let revision = if source.kind == Kind::RaftKv {
         let status = source.follow_status().await?;
-        if is_standby(&status) {
-            // It is a standby now, so its own writes are gone.
-            let text = third_primary(host, &status).unwrap_or_default();
-            if before.following.obstacle != text {
-                report(host, session, Finding::Obstacle(text)).await?;
-            }
-            return Ok(());
+        let has_yielded = is_standby(&status) || status.successor_cluster_id == host.cluster_id();
+        if rival.cluster == 0 && has_yielded {
+            // From now on its generation counts, because it may be promoted again.
+            let known = Rival { cluster: source.cluster, ..rival.clone() };
+            rivals::remember(host, known, session).await;
         }
-        if !settle(host, source, &status, session).await? {
-            return Ok(());
+        third_primary = rivals::trace_primary(host, rival, &status, session).await;
+        // A standby's own writes are gone.
+        if is_standby(&status) && is_old_source && !before.obstacle.is_empty() {
+            report(host, session, Finding::Obstacle(String::new())).await?;
+        }
+        if is_standby(&status) || !settle(host, source, (rival, &status), session).await? {
+            return Ok(third_primary);
         }
         status.revision
     } else {
@@ -130,29 +86,23 @@ async fn look_at(
         }
         source.revision().await?
     };
-    let promoted_at = before.following.promoted_at;
-    if revision > promoted_at && before.following.obstacle.is_empty() {
+    // Only the old source's obstacle is replicated, so that it outlasts the link.
+    let common = rival.common_revision;
+    if !is_old_source && revision > common {
+        return Ok(third_primary.or(Some(format!(
+            "cluster {:x} is fenced, and may have writes that this cluster lacks. {RECOVERY}",
+            source.cluster
+        ))));
+    }
+    if revision > common && before.obstacle.is_empty() {
         let text = format!(
-            "the old source has writes that this cluster lacks, after revision {promoted_at}, and is \
-             fenced. Move its clients here. Then run `raft-kv follow restart` there, or stop it and \
-             run `raft-kv follow stop` here"
+            "the old source has writes that this cluster lacks, after revision {common}, and is \
+             fenced. {RECOVERY}"
         );
         warn!("{text}");
         report(host, session, Finding::Obstacle(text)).await?;
     }
-    Ok(())
-}
-
-/// Describes the primary of an old source that is a standby now, unless that is this cluster. No
-/// generation can show whether it has this cluster's data or is unrelated, so an operator decides.
-fn third_primary(host: &impl Host, status: &StatusResponse) -> Option<String> {
-    let primary = status.source_cluster_id;
-    (primary != 0 && primary != host.cluster_id()).then(|| {
-        format!(
-            "the old source follows cluster {primary:x}, which may accept writes too. Run `raft-kv \
-             follow fence` at one of the two. If that cluster is unrelated, run `raft-kv follow stop` here"
-        )
-    })
+    Ok(third_primary)
 }
 
 /// Returns the current state, unless this cluster has been fenced so that the other can take over.
@@ -166,7 +116,7 @@ async fn still_primary(member: &impl Member, session: u64) -> Result<Following, 
 async fn settle(
     host: &impl Host,
     source: &Source<impl Connection>,
-    status: &StatusResponse,
+    (rival, status): (&Rival, &StatusResponse),
     session: u64,
 ) -> Result<bool, Error> {
     let own = host.state().following().clone();
@@ -188,7 +138,8 @@ async fn settle(
     }
     let is_from_here = status.source_cluster_id == host.cluster_id();
     // An operator has named it as older, which a restored cluster's generation may not show.
-    let is_named = own.source == 0 && !is_from_here;
+    let is_named = rival.cluster == 0 && !is_from_here;
+    let is_old_source = rivals::is_old_source(&own, rival);
     if !has_own_fence && !is_named && is_newer(status, host, &own) {
         let successor = Successor {
             cluster: status.cluster_id,
@@ -200,20 +151,20 @@ async fn settle(
             session,
             fence: status.cluster_id,
             successor: Some(successor),
-            urls: Vec::new(),
+            urls: if is_old_source { Vec::new() } else { rival.urls.clone() },
         };
         return step_down(host, step).await.map(|()| false);
     }
     if is_open(status) {
-        warn!("the old source accepts writes; fencing it");
+        let cluster = status.cluster_id;
+        warn!(cluster = format_args!("{cluster:x}"), "an older cluster accepts writes; fencing it");
     }
     let mut successor = pb::Successor::default();
     let outranked = if is_named { generation_of(status) } else { 0 };
     (successor.cluster_id, successor.generation) =
         (host.cluster_id(), own.generation().max(outranked));
-    // A restored cluster does not know which revisions it shares with the other.
-    let common = if own.source == 0 { 0 } else { own.promoted_at };
-    (successor.promoted_revision, successor.was_source_lost) = (common, own.was_source_lost);
+    (successor.promoted_revision, successor.was_source_lost) =
+        (rival.common_revision, own.was_source_lost || !is_old_source);
     (successor.client_urls, successor.session) = (host.state().client_urls(), status.session);
     let mut request = FenceRequest::default();
     (request.id, request.successor) = (fence_id(&own), Some(successor));

@@ -3,14 +3,15 @@
 use crate::attaching::require_trusted;
 use crate::error::{Cause, Error};
 use crate::host::{Host, Progress, State, commit, current, urls};
+use crate::rivals;
 use crate::source::{Kind, Source};
 use crate::succession::is_open;
-use proto::follow::RunRequest;
+use futures_util::future::join_all;
+use proto::follow::{RunRequest, StatusResponse};
 use replica::{FeatureLevel, Following, SKIPPED_REVISIONS};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use wire::checkpoint::following::Phase;
-use wire::log::Start;
 use wire::log::follow_change::Step;
 
 /// The time in which a member notices that its source is gone, and reports that to the others.
@@ -24,8 +25,6 @@ enum Presence {
     Refuses(String),
     /// The source follows this cluster or a lost one, or has stepped down for this one.
     Yields,
-    /// The source follows the cluster with this id and these URLs, and has an obstacle.
-    MayFollow(u64, Vec<String>),
     /// The source follows the cluster at these URLs, which responds.
     Follows(String),
     Fenced,
@@ -69,7 +68,7 @@ pub(crate) async fn take_over(
     // A repeated command only corrects the URLs, and so keeps the history.
     if following.is_primary() && following.promoted_at > 0 && !request.urls.is_empty() {
         if !request.is_dry_run {
-            watch(host, &request.urls).await?;
+            rivals::name(host, &request.urls).await?;
         }
         return Ok("This cluster was promoted already; only the URLs change.".to_owned());
     }
@@ -97,13 +96,9 @@ async fn take_back(host: &impl Host, following: &Following, urls: &[String]) -> 
     }
     commit(host, Step::TakeBack(following.session)).await?;
     if !urls.is_empty() {
-        watch(host, urls).await?;
+        rivals::name(host, urls).await?;
     }
     Ok(host.state().following().promoted_at)
-}
-
-async fn watch(host: &impl Host, urls: &[String]) -> Result<(), Error> {
-    commit(host, Step::Start(Start { urls: urls.to_vec(), ..Start::default() })).await
 }
 
 /// Fails unless nothing responds at the URLs of an old primary. Its id is unknown, so a typo could
@@ -118,7 +113,7 @@ async fn require_absence(host: &impl Host, urls: &[String]) -> Result<(), Error>
              Otherwise correct --old-primary"
         ))),
     };
-    futures_util::future::join_all(urls.iter().map(look)).await.into_iter().collect()
+    join_all(urls.iter().map(look)).await.into_iter().collect()
 }
 
 async fn require_silence(
@@ -131,23 +126,14 @@ async fn require_silence(
     if cluster == 0 {
         return Ok(());
     }
-    let found = match presence_at_any(host, &urls(host), cluster).await {
-        // A standby that is stopped or broken does not show whether its own source is lost.
-        Presence::MayFollow(primary, urls) => match presence_at_any(host, &urls, primary).await {
-            Presence::Serves | Presence::Follows(_) => Presence::Follows(urls.join(",")),
-            Presence::Silent | Presence::Yields => Presence::Yields,
-            Presence::Fenced | Presence::MayFollow(..) => Presence::Fenced,
-            refuses @ Presence::Refuses(_) => refuses,
-        },
-        found => found,
-    };
+    let found = presence_at_any(host, &urls(host), cluster, true).await;
     // Only then can a planned promotion take this one's place.
     let is_current = following.follows() && following.difference.is_empty();
     let why = match found {
         Presence::Serves if is_current => {
             "the source responds; promote without --source-lost, which loses nothing".to_owned()
         }
-        Presence::Yields | Presence::MayFollow(..) => return Ok(()),
+        Presence::Yields => return Ok(()),
         // No generation would fence that primary, because the two do not know each other.
         Presence::Follows(urls) => format!(
             "the source responds, and follows another primary; run `raft-kv follow start {urls}`"
@@ -178,22 +164,42 @@ async fn require_silence(
     Err(Error::Obstacle(why))
 }
 
-async fn presence_at_any(host: &impl Host, urls: &[String], cluster: u64) -> Presence {
-    let found = futures_util::future::join_all(urls.iter().map(|url| presence(host, url, cluster)));
+/// Returns the presence of a cluster. If it `is_source`, that includes the primary that it may follow.
+async fn presence_at_any(
+    host: &impl Host,
+    urls: &[String],
+    cluster: u64,
+    is_source: bool,
+) -> Presence {
+    let found = join_all(urls.iter().map(|url| presence(host, url, cluster, is_source)));
     found.await.into_iter().max().unwrap_or(Presence::Silent)
 }
 
-async fn presence(host: &impl Host, url: &str, cluster: u64) -> Presence {
+async fn presence_of_standby(
+    host: &impl Host,
+    status: StatusResponse,
+    is_source: bool,
+) -> Presence {
+    let (primary, urls) = (status.source_cluster_id, &status.source_urls);
+    match () {
+        () if primary == host.cluster_id() => Presence::Yields,
+        () if status.obstacles.is_empty() => Presence::Follows(urls.join(",")),
+        () if !is_source => Presence::Fenced,
+        // A standby that is stopped or broken does not show whether its own source is lost.
+        () => match Box::pin(presence_at_any(host, urls, primary, false)).await {
+            Presence::Serves | Presence::Follows(_) => Presence::Follows(urls.join(",")),
+            Presence::Silent => Presence::Yields,
+            found => found,
+        },
+    }
+}
+
+async fn presence(host: &impl Host, url: &str, cluster: u64, is_source: bool) -> Presence {
     let found = async {
         let source = Source::at(host, url).await?;
         source.require_id(cluster)?;
         if source.is_standby {
-            let status = source.follow_status().await?;
-            return Ok(match status.source_cluster_id {
-                id if id == host.cluster_id() => Presence::Yields,
-                _ if status.obstacles.is_empty() => Presence::Follows(status.source_urls.join(",")),
-                id => Presence::MayFollow(id, status.source_urls),
-            });
+            return Ok(presence_of_standby(host, source.follow_status().await?, is_source).await);
         }
         source.revision().await?;
         if source.kind != Kind::RaftKv {

@@ -381,7 +381,7 @@ groups:
 
   - name: raft-kv-following
     rules:
-      # The only obstacle of a promoted cluster is an old source that accepts writes.
+      # Each obstacle of a promoted cluster is about another one that has, or may accept, writes.
       - alert: RaftKvFollowDiverged
         expr: |
           max by (job) (

@@ -116,7 +116,7 @@ impl Host for SimHost {
         if self.world.has_pair() { self.probed_contact() } else { Contact::default() }
     }
 
-    fn note_old_source(&self, _: Option<follow::Error>) {}
+    fn note_rival(&self, _: usize, _: Option<String>) {}
 
     fn has_relayed(&self, _: u64) -> bool {
         false

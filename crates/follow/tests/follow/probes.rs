@@ -60,7 +60,7 @@ impl SimHost {
             source_kind: probes.last.filter(|_| failure.is_none()).map(|_| Kind::RaftKv),
             failure,
             source_client_urls: Vec::new(),
-            old_source_failure: None,
+            of_rivals: Vec::new(),
             has_quorum,
             leader_lacks_source: has_quorum && cluster.leader().is_some_and(lacks_source),
             peer_with_source: (0..MEMBERS)

@@ -3,7 +3,7 @@
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StatusRequest {}
 #[non_exhaustive]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StatusResponse {
     #[prost(enumeration = "State", tag = "1")]
     pub state: i32,
@@ -55,6 +55,22 @@ pub struct StatusResponse {
     /// The operator's next step, if there is one.
     #[prost(string, tag = "17")]
     pub next_step: ::prost::alloc::string::String,
+    /// The earlier primaries that the cluster fences if they return, while it
+    /// accepts writes. A standby copies the list.
+    #[prost(message, repeated, tag = "18")]
+    pub rivals: ::prost::alloc::vec::Vec<Rival>,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Rival {
+    /// 0 if an operator has named the URL, and nothing has been fenced there yet.
+    #[prost(uint64, tag = "1")]
+    pub cluster_id: u64,
+    #[prost(string, repeated, tag = "2")]
+    pub client_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The last revision that the responding cluster has from it, or 0.
+    #[prost(int64, tag = "3")]
+    pub common_revision: i64,
 }
 #[non_exhaustive]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -183,7 +199,7 @@ pub enum Operation {
     /// Discards this cluster's keys, and copies the cluster at the request's URLs,
     /// or at the known ones.
     Restart = 5,
-    /// Ends all contact with the source.
+    /// Ends all contact with the source, and with earlier primaries.
     Stop = 6,
     /// Makes all members relay their clients to the source, or ends that.
     RelayOn = 7,

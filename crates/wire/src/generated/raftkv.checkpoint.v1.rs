@@ -267,7 +267,7 @@ pub struct DataFile {
     pub origins: ::prost::alloc::vec::Vec<DataFile>,
 }
 /// The relation of the cluster to one that it follows, or that follows it.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Following {
     #[prost(enumeration = "following::Phase", tag = "1")]
     pub phase: i32,
@@ -338,6 +338,9 @@ pub struct Following {
     /// The last entry that has emptied the store. Revisions begin again after it.
     #[prost(uint64, tag = "24")]
     pub discarded_at: u64,
+    /// The clusters that this one watches while it is primary, beside its source.
+    #[prost(message, repeated, tag = "25")]
+    pub rivals: ::prost::alloc::vec::Vec<Rival>,
 }
 /// Nested message and enum types in `Following`.
 pub mod following {
@@ -390,6 +393,18 @@ pub mod following {
             }
         }
     }
+}
+/// A cluster that may accept writes beside this one.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Rival {
+    /// 0 if an operator has named the URL, and nothing has been fenced there yet.
+    #[prost(uint64, tag = "1")]
+    pub cluster: u64,
+    #[prost(string, repeated, tag = "2")]
+    pub urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The last revision that this cluster has from it; 0 if that is unknown.
+    #[prost(int64, tag = "3")]
+    pub common_revision: i64,
 }
 /// A cluster that has taken this one's place.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -237,7 +237,7 @@ pub struct SetRates {
 pub struct FollowChange {
     #[prost(
         oneof = "follow_change::Step",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21"
     )]
     pub step: ::core::option::Option<follow_change::Step>,
 }
@@ -295,7 +295,17 @@ pub mod follow_change {
         Ask(super::Hashes),
         #[prost(message, tag = "20")]
         Explain(super::Hashes),
+        #[prost(message, tag = "21")]
+        SetRivals(super::SetRivals),
     }
+}
+/// Replaces `Following.rivals`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetRivals {
+    #[prost(uint64, tag = "1")]
+    pub session: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub rivals: ::prost::alloc::vec::Vec<crate::checkpoint::Rival>,
 }
 /// Sets the source's URLs, and may begin to follow the cluster at them.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -264,14 +264,12 @@ fn restored_successor_fences_the_old_primary_that_an_operator_names() {
 }
 
 #[test]
-fn failover_of_a_second_standby_beside_another_primary_is_refused_or_an_obstacle() {
+fn failover_of_a_second_standby_beside_another_primary_leaves_one() {
     block_on(async {
         let (mut first, second) = pair(1, 1).await;
         let third = first.start_follower(1, &[]).await;
         second.succeeds("follow promote --yes").await;
         first.until_state("following").await;
-        let fourth = second.start_follower(1, &[]).await;
-        assert!(fourth.succeeds("follow promote --dry-run").await.contains("will not fence"));
         stdout(second.run("follow fence").await);
         first.until_obstacle("the source is fenced").await;
         assert_prints(&third.run(FAIL_OVER).await, false, &["is fenced"]);
@@ -279,6 +277,71 @@ fn failover_of_a_second_standby_beside_another_primary_is_refused_or_an_obstacle
         first.kill();
         third.succeeds(FAIL_OVER).await;
         first.start();
-        third.until_obstacle("which may accept writes too").await;
+        second.until_state("fenced").await;
+        third.until_obstacle("is fenced, and may have writes").await;
+        put(&third.bob(), "key-a", "newest").await;
+        second.succeeds("follow restart --yes").await;
+        second.succeeds("follow verify").await;
+    });
+}
+
+#[test]
+fn failovers_of_two_standbys_leave_one_primary_once_the_old_one_returns() {
+    block_on(async {
+        let (mut first, mut second) = pair(1, 1).await;
+        let third = first.start_follower(1, &[]).await;
+        second.kill();
+        let revision = put(&first.bob(), "key-a", "later").await;
+        until("the put is copied", async || third.status().await["revision"] == revision).await;
+        first.kill();
+        second.start();
+        second.succeeds(FAIL_OVER).await;
+        third.succeeds(FAIL_OVER).await;
+        first.start();
+        second.until_state("fenced").await;
+        put(&third.bob(), "key-a", "newest").await;
+    });
+}
+
+#[test]
+fn lost_primary_that_returns_after_a_further_switchover_is_fenced() {
+    block_on(async {
+        let (mut first, mut second) = pair(1, 1).await;
+        second.kill();
+        put(&first.bob(), "key-b", "only-here").await;
+        first.kill();
+        second.start();
+        second.succeeds(FAIL_OVER).await;
+        let third = second.start_follower(1, &[]).await;
+        third.succeeds("follow promote --yes").await;
+        second.kill();
+        assert_prints(&third.run("follow status").await, true, &[&first.cluster.endpoints()[0]]);
+        first.start();
+        first.until_obstacle("Revisions 3 to 3 exist only here").await;
+        first.succeeds("follow restart --yes").await;
+        first.succeeds("follow verify").await;
+        first.assert_same(&third, 0).await;
+    });
+}
+
+#[test]
+fn unrelated_cluster_that_the_old_primary_follows_is_only_an_obstacle() {
+    block_on(async {
+        let (mut first, second) = pair(1, 1).await;
+        let mut unrelated = first.start_follower(1, &[]).await;
+        let file = first.path("other.db");
+        stdout(first.run(&format!("snapshot save {file}")).await);
+        restore(&mut unrelated, &file);
+        unrelated.start();
+        first.kill();
+        second.succeeds(FAIL_OVER).await;
+        first.start();
+        first.until_state("fenced").await;
+        let urls = format!("https://{}", unrelated.cluster.endpoints()[0]);
+        first.succeeds(&format!("follow restart --yes {urls}")).await;
+        second.until_obstacle("which may accept writes too").await;
+        put(&unrelated.bob(), "key-a", "unrelated").await;
+        stdout(second.run("follow stop").await);
+        second.succeeds("follow status").await;
     });
 }

@@ -25,8 +25,11 @@ const UNDONE_CHANGES_MAX: usize = 4096;
 const FENCES_MAX: usize = 256;
 
 /// The relation of the cluster to one that it follows, or that follows it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Following(pub(super) pb::Following);
+
+// prost derives it for no message that has a list of messages.
+impl Eq for Following {}
 
 impl Deref for Following {
     type Target = pb::Following;
@@ -95,7 +98,8 @@ impl Following {
             | Step::TakeBack(_)
             | Step::NoteRelayed(_)
             | Step::Ask(_)
-            | Step::Explain(_) => RequestKind::Switchover,
+            | Step::Explain(_)
+            | Step::SetRivals(_) => RequestKind::Switchover,
             _ => RequestKind::Follow,
         }
     }
@@ -166,6 +170,13 @@ impl Following {
             Step::Stop(_) if !matches!(self.phase(), Phase::Promoting | Phase::TakingOver) => {
                 self.0.is_stopped = true;
                 self.0.obstacle.clear();
+                if self.is_primary() {
+                    // The new session voids a late step that would add a rival again.
+                    (self.0.rivals, self.0.session) = (Vec::new(), self.session.wrapping_add(1));
+                }
+            }
+            Step::SetRivals(ref set) if set.session == self.session => {
+                self.0.rivals.clone_from(&set.rivals);
             }
             Step::Relay(relays) if self.follows() => self.0.relays = Some(relays),
             Step::NoteRelayed(new) if self.follows() => {

@@ -13,7 +13,7 @@ use replica::{Actor, Input, Proposal, Reply, RequestKind};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use tonic::Status;
 use wire::checkpoint::RequestSizes;
 
@@ -128,20 +128,15 @@ impl follow::Host for FollowHost<'_> {
             is_source_fenced: lag.is_source_fenced,
             source_kind: link.responding().map(|it| it.kind),
             source_client_urls: link.source_client_urls(),
-            old_source_failure: link
-                .old_source_failure
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .clone(),
+            of_rivals: link.of_rivals().values().flatten().cloned().collect(),
             has_quorum: state.has_quorum,
             leader_lacks_source: state.status.leader.is_some_and(lacks_source),
             peer_with_source: peer.and_then(|id| name(*id)),
         }
     }
 
-    fn note_old_source(&self, failure: Option<follow::Error>) {
-        *self.service.link.old_source_failure.lock().unwrap_or_else(PoisonError::into_inner) =
-            failure;
+    fn note_rival(&self, number: usize, obstacle: Option<String>) {
+        self.service.link.of_rivals().insert(number, obstacle);
     }
 
     fn has_relayed(&self, hash: u64) -> bool {

@@ -15,7 +15,7 @@ use follow::{Kind, Member as _, Source};
 use prost::Message as _;
 use proto::etcdserverpb::{AlarmMember, AlarmType, RangeRequest, RangeResponse};
 use replica::ReadState;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -34,8 +34,8 @@ pub struct Link {
     pub wide_watches: WideWatches,
     /// The advertised URLs of the source, and the former ones of this member.
     pub client_urls: ClientUrls,
-    /// The failure of the last look at the old source. Locked for a copy or a replacement.
-    pub(super) old_source_failure: Mutex<Option<follow::Error>>,
+    /// The result of the last look at each rival. Locked for a copy or one change.
+    of_rivals: Mutex<BTreeMap<usize, Option<String>>>,
     /// Locked for a copy or one change.
     probes: Mutex<Probes>,
     /// The beginning of the last read for clients, and its result. Held during the next one.
@@ -73,6 +73,10 @@ impl Probes {
 }
 
 impl Link {
+    pub(super) fn of_rivals(&self) -> MutexGuard<'_, BTreeMap<usize, Option<String>>> {
+        self.of_rivals.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Keeps a connection while this cluster needs its source, and probes it.
     pub async fn maintain(&self, service: &Shared, config: &FollowConfig) {
         let host = FollowHost { service, config, window: RELAY_WINDOW_BYTES };

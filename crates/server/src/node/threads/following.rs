@@ -1,4 +1,4 @@
-//! The thread that follows the source while this member leads, watches an old source, and runs
+//! The thread that follows the source while this member leads, watches rivals, and runs
 //! operators' requests about them.
 
 use crate::base::limits::FOLLOW_PROGRESS_INTERVAL;

@@ -55,7 +55,7 @@ impl Following {
         let is_changing = matches!(self.phase(), Phase::Promoting | Phase::TakingOver);
         match start.attach {
             _ if is_changing => return false,
-            None if self.counterpart() == 0 && start.urls.is_empty() => return false,
+            None if self.counterpart() == 0 => return false,
             None => self.0.is_stopped = false,
             // A standby's session changes at each connection, and is no reason to refuse.
             Some(_) if !self.follows() && start.session != self.session => return false,

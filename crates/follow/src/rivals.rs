@@ -1,0 +1,187 @@
+//! The *rivals* of a primary: the clusters that it watches, because they may accept writes beside it.
+//!
+//! They are its old source, and a replicated list. That has each primary that was lost, the clusters
+//! that were promoted from a rival, and the URLs that an operator names at a restored cluster. Standbys
+//! copy the list, so it outlasts switchovers.
+
+use crate::dialling::{is_standby, standby};
+use crate::error::{Cause, Error};
+use crate::fences::FENCE_PAUSE;
+use crate::host::{Connection, Host, State, commit, urls};
+use crate::source::{Kind, Source};
+use crate::succession::{DENIED_PAUSE, look_at};
+use futures_util::future::join_all;
+use proto::follow::StatusResponse;
+use replica::Following;
+use std::convert::Infallible;
+use tokio::time::sleep;
+use tracing::warn;
+use wire::checkpoint::Rival;
+use wire::log::SetRivals;
+use wire::log::follow_change::Step;
+
+/// The length of the list from which a new rival replaces the oldest.
+const RIVALS_MAX: usize = 32;
+
+/// Returns whether this is the cluster from which this one was promoted.
+pub(crate) fn is_old_source(following: &Following, rival: &Rival) -> bool {
+    rival.cluster != 0 && rival.cluster == following.source
+}
+
+fn is_known(following: &Following, cluster: u64) -> bool {
+    following.source == cluster || following.rivals.iter().any(|it| it.cluster == cluster)
+}
+
+fn watched(host: &impl Host, following: &Following) -> Vec<Rival> {
+    if !following.is_primary() {
+        return Vec::new();
+    }
+    let (cluster, common_revision) = (following.source, following.promoted_at);
+    let old_source = Some(Rival { cluster, urls: urls(host), common_revision })
+        .filter(|it| cluster != 0 && !it.urls.is_empty() && !following.is_stopped);
+    let others = following.rivals.iter().filter(|it| !is_old_source(following, it));
+    old_source.into_iter().chain(others.cloned()).collect()
+}
+
+/// Watches all rivals while this cluster is primary.
+pub(crate) async fn watch_all(host: &impl Host) -> Infallible {
+    let work = |following: &Following| (following.session, watched(host, following));
+    loop {
+        let cluster = host.until(|state| !work(state.following()).1.is_empty()).await.cluster;
+        let current @ (session, rivals) = &work(&cluster.following);
+        let watches = rivals.iter().enumerate().map(|numbered| watch(host, numbered, *session));
+        tokio::select! {
+            biased;
+            _ = host.until(|state| work(state.following()) != *current) => {}
+            _ = join_all(watches) => {}
+        }
+        (0..rivals.len()).for_each(|number| host.note_rival(number, None));
+    }
+}
+
+async fn watch(host: &impl Host, (number, rival): (usize, &Rival), session: u64) -> Infallible {
+    let mut connections = 0;
+    loop {
+        let following = &host.state().cluster.following;
+        let is_listed =
+            |it: &Rival| (it.cluster, it.common_revision) == (rival.cluster, rival.common_revision);
+        if following.was_source_lost && !following.rivals.iter().any(is_listed) {
+            remember(host, rival.clone(), session).await;
+        }
+        let is_rival = |source: &Source<_>| match source.require_id(rival.cluster) {
+            // The machines may have become another cluster, which is harmless or watched itself.
+            Err(_) if source.is_standby || is_known(following, source.cluster) => Err(standby()),
+            checked => checked,
+        };
+        connections += 1;
+        let Err(error): Result<Infallible, Error> = async {
+            let source = Source::first_of(host, &rival.urls, connections, is_rival).await?;
+            loop {
+                let obstacle = look_at(host, &source, rival, session).await?;
+                // Such a look may have logged in at a third cluster.
+                let pause = if obstacle.is_some() { DENIED_PAUSE } else { FENCE_PAUSE };
+                host.note_rival(number, obstacle);
+                sleep(pause).await;
+            }
+        }
+        .await;
+        host.note_rival(number, failure_to_fence(following, &error));
+        sleep(if error.is_denial() { DENIED_PAUSE } else { FENCE_PAUSE }).await;
+    }
+}
+
+/// Returns the obstacle for a failed look. Silence is none, because a rival may be gone for ever.
+fn failure_to_fence(following: &Following, error: &Error) -> Option<String> {
+    let may_serve = match error.cause()? {
+        Cause::Replaced | Cause::Refused | Cause::Denied => true,
+        // A restored cluster may share its id with the old primary.
+        Cause::OwnCluster => following.source == 0,
+        Cause::NoResponse | Cause::Standby => false,
+    };
+    may_serve.then(|| {
+        format!(
+            "a server at an earlier primary's address may accept writes, and cannot be fenced: \
+             {error}. Run `raft-kv follow fence` there, or else `raft-kv follow stop` here"
+        )
+    })
+}
+
+/// Looks at the cluster that a rival follows or has stepped down for. If that was promoted from the
+/// rival, it becomes a rival too. Otherwise it may be unrelated, so this returns an obstacle.
+pub(crate) async fn trace_primary(
+    host: &impl Host,
+    rival: &Rival,
+    status: &StatusResponse,
+    session: u64,
+) -> Option<String> {
+    let cluster =
+        if is_standby(status) { status.source_cluster_id } else { status.successor_cluster_id };
+    if [0, host.cluster_id()].contains(&cluster) || is_known(host.state().following(), cluster) {
+        return None;
+    }
+    let urls = status.source_urls.clone();
+    let found = async {
+        let primary = Source::first_of(host, &urls, 0, |it| it.require_id(cluster)).await?;
+        primary.follow_status().await
+    };
+    match found.await {
+        Ok(primary) if is_standby(&primary) => return None,
+        Ok(primary) if rival.cluster != 0 && primary.source_cluster_id == rival.cluster => {
+            warn!(cluster = format_args!("{cluster:x}"), "another cluster was promoted too");
+            remember(host, Rival { cluster, urls, common_revision: 0 }, session).await;
+        }
+        Ok(_) | Err(_) => {}
+    }
+    Some(format!(
+        "an earlier primary has given way to cluster {cluster:x}, which may accept writes too. Run \
+         `raft-kv follow fence` at one of the two. If that cluster is unrelated or gone, run `raft-kv \
+         follow stop` here"
+    ))
+}
+
+/// Adds a rival to the list, in place of its outdated entries. The next look repeats a failed attempt.
+pub(crate) async fn remember(host: &impl Host, rival: Rival, session: u64) {
+    let mut rivals = host.state().following().rivals.clone();
+    rivals.retain(|it| match it.cluster {
+        0 => it.urls != rival.urls,
+        cluster => cluster != rival.cluster || it.common_revision == rival.common_revision,
+    });
+    if !rivals.contains(&rival) {
+        rivals.drain(..rivals.len().saturating_sub(RIVALS_MAX - 1));
+        rivals.push(rival);
+    }
+    let _ = set(host, rivals, session).await;
+}
+
+/// Makes the list that of the source.
+pub(crate) async fn copy(
+    host: &impl Host,
+    source: &Source<impl Connection>,
+    session: u64,
+) -> Result<(), Error> {
+    if source.kind != Kind::RaftKv {
+        return Ok(());
+    }
+    let others = source.follow_status().await?.rivals.into_iter();
+    let rivals = others.filter(|it| it.cluster_id != host.cluster_id()).map(|it| Rival {
+        cluster: it.cluster_id,
+        urls: it.client_urls,
+        common_revision: it.common_revision,
+    });
+    set(host, rivals.collect(), session).await
+}
+
+/// Replaces the list with the URLs that an operator has named. Each may lead to another cluster.
+pub(crate) async fn name(host: &impl Host, urls: &[String]) -> Result<(), Error> {
+    let rivals = urls.iter().map(|url| Rival { urls: vec![url.clone()], ..Rival::default() });
+    let session = host.state().following().session;
+    set(host, rivals.collect(), session).await
+}
+
+async fn set(host: &impl Host, rivals: Vec<Rival>, session: u64) -> Result<(), Error> {
+    let is_due = |state: State| state.can_switch_over() && state.following().rivals != rivals;
+    if is_due(host.state()) {
+        commit(host, Step::SetRivals(SetRivals { session, rivals })).await?;
+    }
+    Ok(())
+}
