@@ -84,6 +84,10 @@ impl Sector {
         if salt.earlier > 0 && is_of(salt.earlier) {
             return Sector::Earlier;
         }
+        // Most of a segment is blank, and a comparison is much faster than counting bits.
+        if sector == [0; SECTOR] {
+            return Sector::Blank { rotted: false };
+        }
         let mut bits = 0;
         for word in sector.chunks_exact(8) {
             bits += word64(word, 0).count_ones();
