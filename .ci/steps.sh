@@ -4,6 +4,7 @@ export CARGO_TERM_COLOR=never RUST_BACKTRACE=1
 # Everything is built once, and there are more crates than cores. Without incremental state and in
 # one codegen unit, a crate takes a quarter to two fifths less work.
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1 CARGO_PROFILE_DEV_DEBUG=false
+export GOFLAGS="${GOFLAGS:-$(go env GOFLAGS 2>/dev/null || true)} -gcflags=all=-dwarf=false -ldflags=-w"
 
 summary=()
 mkdir -p target/ci

@@ -3,6 +3,7 @@
 use std::fs;
 
 use bytes::Bytes;
+use memchr::memmem;
 use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::{v3electionpb, v3lockpb};
@@ -171,7 +172,7 @@ fn simple_token_works_at_every_member_and_after_restarts_until_the_password_chan
             }
             for file in fs::read_dir(member.files_dir()).unwrap() {
                 let bytes = fs::read(file.unwrap().path()).unwrap_or_default();
-                assert!(!bytes.windows(PASSWORD.len()).any(|it| it == PASSWORD.as_bytes()));
+                assert!(memmem::find(&bytes, PASSWORD.as_bytes()).is_none());
             }
         }
     });

@@ -12,6 +12,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Instant;
 
+use memchr::memmem;
 use proto::etcdserverpb as pb;
 use splitmix64::SplitMix64;
 
@@ -193,12 +194,7 @@ fn change_memory(process: u32, text: &[u8], first: u8) {
         let (start, end) = (ends.next().unwrap(), ends.next().unwrap());
         for offset in (start..end).step_by(piece.len() - text.len()) {
             let len = memory.read_at(&mut piece, offset).unwrap_or(0);
-            // Most of it was only reserved.
-            if piece[..len] == vec![0; len] {
-                continue;
-            }
-            let places = piece[..len].windows(text.len()).zip(offset..);
-            for (_, at) in places.filter(|(found, _)| *found == text) {
+            for at in memmem::find_iter(&piece[..len], text).map(|at| offset + at as u64) {
                 memory.write_all_at(&[first], at).unwrap();
             }
         }

@@ -2,6 +2,7 @@
 
 use std::os::unix::fs::FileExt as _;
 
+use memchr::memmem;
 use prost::Message as _;
 use tonic::Code;
 
@@ -49,8 +50,7 @@ fn corrupt(member: &mut Member, value: &[u8]) {
 
 /// Returns the data file that has a value, and the value's offset.
 fn holder(member: &Member, value: &[u8]) -> (PathBuf, usize) {
-    let position =
-        |path: &PathBuf| std::fs::read(path).unwrap().windows(9).position(|it| it == &value[..9]);
+    let position = |path: &PathBuf| memmem::find(&std::fs::read(path).unwrap(), &value[..9]);
     data_files(member).into_iter().find_map(|it| position(&it).map(|at| (it, at))).unwrap()
 }
 
@@ -406,7 +406,7 @@ fn values_of_a_file_that_was_missing_for_a_while_come_back() {
         member.start();
         wait_until_member_serves(member).await;
         let has_first =
-            |path: &PathBuf| std::fs::read(path).unwrap().windows(9).any(|it| it == b"<0000000>");
+            |path: &PathBuf| memmem::find(&std::fs::read(path).unwrap(), b"<0000000>").is_some();
         let (path, away) = (
             data_files(member).into_iter().find(has_first).unwrap(),
             member.files_dir().join("away"),

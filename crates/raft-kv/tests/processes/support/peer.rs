@@ -39,6 +39,8 @@ fn build(source: &str, package: &str, name: &str, module: &str) -> PathBuf {
         .arg(&program)
         .arg(package)
         .current_dir(source)
+        // The compiler then spends less time on its own garbage.
+        .env("GOGC", "400")
         .output()
         .expect("this test needs `go` on the PATH");
     assert!(go.status.success(), "go build: {}", String::from_utf8_lossy(&go.stderr));
