@@ -11,7 +11,7 @@ use proto::etcdserverpb as pb;
 use raft_kv_client::{Client, Error, Event, Options, Watch};
 use tokio::time::timeout;
 
-use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
+use crate::support::cluster::{Cluster, Member, START_LIMIT, wait_until_member_serves};
 use crate::support::kv::Connection;
 use crate::support::run_alone;
 
@@ -72,7 +72,7 @@ fn started_at(member: &Member) -> u64 {
 #[test]
 fn members_go_on_from_checkpoints() {
     run_alone(async {
-        let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
+        let mut cluster = Cluster::with_short_logs().await;
         let leader = cluster.leader().await;
         let away = (leader + 1) % 3;
         cluster.members[away].kill();
@@ -104,7 +104,7 @@ fn page(member: &Member, path: &str) -> String {
 #[test]
 fn a_member_that_starts_far_behind_tells_who_asks_and_attracts_nobody() {
     run_alone(async {
-        let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
+        let mut cluster = Cluster::with_short_logs().await;
         let leader = cluster.leader().await;
         let away = (leader + 1) % 3;
         cluster.members[away].kill();
@@ -141,7 +141,7 @@ fn a_member_that_starts_far_behind_tells_who_asks_and_attracts_nobody() {
 fn watchers_stay_when_their_member_goes_on_from_a_checkpoint() {
     run_alone(async {
         for compacts in [false, true] {
-            let cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
+            let cluster = Cluster::with_short_logs().await;
             let leader = cluster.leader().await;
             let (leader, away) = (&cluster.members[leader], &cluster.members[(leader + 1) % 3]);
             // The client does not notice that its member stands still.

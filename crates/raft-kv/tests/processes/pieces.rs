@@ -157,7 +157,7 @@ fn recover_discards_readable_entries_only_with_the_flag() {
 #[test]
 fn corrupt_data_files_at_all_members_are_restored_by_a_start_and_by_recover() {
     run_alone(async {
-        let cluster = &mut Cluster::start(Kind::RaftKv, 3, &[]).await;
+        let cluster = &mut Cluster::with_short_logs().await;
         let dirs: Vec<PathBuf> = cluster.members.iter().map(Member::files_dir).collect();
         let mut keys = 0;
         // Until the logs are cut, a start does not depend on a checkpoint.

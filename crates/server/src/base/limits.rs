@@ -3,6 +3,7 @@
 //! What flags set is in [`crate::settings`]; what only describes a format stands where the format is read.
 
 use replica::{PIECE_BYTES_MAX, WRITE_BYTES_MAX};
+use std::num::NonZeroU8;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -92,6 +93,13 @@ pub const ADMITTED_BYTES_MAX: usize = 64 << 20;
 /// they take theirs at different entries. A member that starts applies twice as many again, half a second's work; more only if its
 /// checkpoints had fallen behind.
 pub const CHECKPOINT_BYTES: usize = 64 << 20;
+
+/// Returns the bytes that replace both that and the length of a segment, for tests that wait until a log is
+/// cut. Only a development build reads the variable.
+pub fn log_bytes_of_test() -> Option<usize> {
+    let mebibytes = std::env::var("RAFT_KV_LOG_MIB").ok().filter(|_| cfg!(debug_assertions))?;
+    Some(usize::from(mebibytes.parse::<NonZeroU8>().ok()?.get()) << 20)
+}
 /// The longest wait at a clean stop for missing files to be rewritten. systemd kills a service after 90 s.
 pub const STOP_REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
 /// Work at a checkpoint between two rests: a request that needs the same processor or disk waits for no more.

@@ -1,7 +1,7 @@
 //! Opens the data directory at a start, and repairs it if necessary.
 
 use crate::base::cluster::Cluster;
-use crate::base::limits::PROGRESS_INTERVAL;
+use crate::base::limits::{PROGRESS_INTERVAL, log_bytes_of_test};
 use crate::base::os::huge_pages::HugePages;
 use crate::base::os::random::random_u64;
 use crate::datadir::{exclusion, text_files};
@@ -32,8 +32,9 @@ pub(super) fn open_data(
     let (files, identity) = (disk.disk().clone(), setup.cluster.identity());
     let draw = random_u64()?;
     let _huge_pages = prepare_memory(setup, &files).map_err(at)?;
-    let options =
+    let mut options =
         wal::Options { reserve_bytes: config.sizes.space.reserve_bytes, ..wal::Options::default() };
+    options.segment_bytes = log_bytes_of_test().map_or(options.segment_bytes, |it| it as u64);
     let start = || {
         Storage::start_with_progress(
             disk.clone(),

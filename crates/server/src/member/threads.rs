@@ -3,7 +3,7 @@
 use crate::api::http::http1;
 use crate::api::{self, dispatch};
 use crate::base::limits::{
-    APPEND_BYTES_MAX, CHECKPOINT_BYTES, TAIL_BYTES_MAX, TICKS_PER_HEARTBEAT,
+    APPEND_BYTES_MAX, CHECKPOINT_BYTES, TAIL_BYTES_MAX, TICKS_PER_HEARTBEAT, log_bytes_of_test,
 };
 use crate::base::os::open_files::{ConnectionKind, FileBudget};
 use crate::base::os::random::random_u64;
@@ -212,7 +212,7 @@ fn replica_config(
         leader_priority: config.leader_priority,
         budget: replica::RoundBudget::default(),
         cost_limits: store::CostLimits::default(),
-        checkpoint_bytes: CHECKPOINT_BYTES,
+        checkpoint_bytes: log_bytes_of_test().unwrap_or(CHECKPOINT_BYTES),
         space: sizes.load().space,
         feature_level: FeatureLevel::LATEST,
     })

@@ -250,6 +250,18 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// Starts three members that cut their logs after a few MiB, or after `RAFT_KV_LOG_MIB`.
+    pub async fn with_short_logs() -> Cluster {
+        let mut cluster = Cluster::new(Kind::RaftKv, 3, &[]);
+        let size = format!("RAFT_KV_LOG_MIB={}", splitmix64::count_from_env("RAFT_KV_LOG_MIB", 8));
+        for member in &mut cluster.members {
+            member.wrapper = vec!["env".to_owned(), size.clone()];
+            member.start();
+        }
+        cluster.wait_until_serving().await;
+        cluster
+    }
+
     /// Lays out `size` members with names m1, m2, ...; starts none.
     pub fn new(kind: Kind, size: usize, more_flags: &[&str]) -> Cluster {
         Cluster::at(kind, &vec!["127.0.0.1".to_owned(); size], more_flags)
