@@ -65,7 +65,11 @@ pub enum FollowCommand {
         yes: bool,
     },
     /// End all contact with the source, whatever the members' flags say
-    Stop,
+    Stop {
+        /// At a primary: the URLs of earlier primaries to stop watching; by default its old source
+        #[arg(value_delimiter = ',')]
+        urls: Vec<String>,
+    },
     /// Make all members send their clients' calls to the source, or end that
     Relay {
         /// Whether they relay
@@ -99,7 +103,9 @@ pub fn follow(command: FollowCommand, global: &Global) -> ExitCode {
             FollowCommand::Start { ref urls } => {
                 run(&client, request(Operation::Start, urls)).await?
             }
-            FollowCommand::Stop => run(&client, request(Operation::Stop, &[])).await?,
+            FollowCommand::Stop { ref urls } => {
+                run(&client, request(Operation::Stop, urls)).await?
+            }
             FollowCommand::Relay { ref setting } => {
                 let operation =
                     if setting == "on" { Operation::RelayOn } else { Operation::RelayOff };

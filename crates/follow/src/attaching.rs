@@ -5,6 +5,7 @@ use crate::download::Download;
 use crate::error::Error;
 use crate::host::{Connection, Host, Progress, State, commit, current};
 use crate::promotion::first_attempt;
+use crate::rivals;
 use crate::source::{Kind, Source};
 use crate::status::{CANNOT_RELAY, wants_relay};
 use crate::succession::generation_of;
@@ -194,26 +195,26 @@ async fn is_successor(
     Ok(status.source_cluster_id == state.following().source && status.promoted_revision >= revision)
 }
 
-/// Ends all contact with the source.
-pub(crate) async fn stop(host: &impl Host) -> Result<String, Error> {
+/// Ends all contact with the source, or with the rivals at the request's URLs.
+pub(crate) async fn stop(host: &impl Host, request: &RunRequest) -> Result<String, Error> {
     let state = current(host).await?;
     let following = state.following();
-    let result = match following.phase() {
-        _ if following.counterpart() == 0 && following.rivals.is_empty() => Err(DOES_NOT_FOLLOW),
-        Phase::Promoting | Phase::TakingOver => Err(IS_PROMOTING),
+    let refusal = match following.phase() {
+        _ if following.counterpart() == 0 && following.rivals.is_empty() => DOES_NOT_FOLLOW,
+        Phase::Promoting | Phase::TakingOver => IS_PROMOTING,
+        Phase::Primary => return rivals::forget(host, &request.urls).await,
+        _ if !request.urls.is_empty() => "only a primary watches URLs; leave them out",
         Phase::Following if wants_relay(host, &state) => {
-            Err("this cluster relays its clients; run `raft-kv follow relay off` first")
+            "this cluster relays its clients; run `raft-kv follow relay off` first"
         }
-        Phase::Primary => {
-            Ok("This cluster no longer watches earlier primaries, and will not fence them.")
+        Phase::Following | Phase::Fenced => {
+            commit(host, Step::Stop(true)).await?;
+            let text = "Stopped following. The cluster keeps its data, and accepts no writes; \
+                        `raft-kv follow start` continues.";
+            return Ok(text.to_owned());
         }
-        Phase::Following | Phase::Fenced => Ok(
-            "Stopped following. The cluster keeps its data, and accepts no writes; `raft-kv follow \
-             start` continues.",
-        ),
     };
-    let text = result.map_err(Error::obstacle)?;
-    commit(host, Step::Stop(true)).await.map(|()| text.to_owned())
+    Err(Error::obstacle(refusal))
 }
 
 /// Turns relaying on or off at all members, whatever their flags say.

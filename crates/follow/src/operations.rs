@@ -28,7 +28,7 @@ pub async fn operate(
         Ok(Operation::PromoteWithoutSource) => take_over(host, request, progress).await,
         Ok(Operation::Restart) => restart(host, request).await,
         Ok(Operation::Resume | Operation::Start) => start(host, request, progress).await,
-        Ok(Operation::Stop) => stop(host).await,
+        Ok(Operation::Stop) => stop(host, request).await,
         Ok(Operation::RelayOn) => set_relay(host, true).await,
         Ok(Operation::RelayOff) => set_relay(host, false).await,
         _ => Err(Error::obstacle("this release lacks that operation")),

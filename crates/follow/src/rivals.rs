@@ -7,7 +7,7 @@
 use crate::dialling::{is_standby, standby};
 use crate::error::{Cause, Error};
 use crate::fences::FENCE_PAUSE;
-use crate::host::{Connection, Host, State, commit, urls};
+use crate::host::{Connection, Host, State, commit, report, urls};
 use crate::source::{Kind, Source};
 use crate::succession::{DENIED_PAUSE, look_at};
 use futures_util::future::join_all;
@@ -19,9 +19,14 @@ use tracing::warn;
 use wire::checkpoint::Rival;
 use wire::log::SetRivals;
 use wire::log::follow_change::Step;
+use wire::log::follow_report::Finding;
 
 /// The length of the list from which a new rival replaces the oldest.
 const RIVALS_MAX: usize = 32;
+/// The standbys through which a rival's primary is traced.
+const HOPS_MAX: usize = 4;
+/// The id of a named rival whose address a new cluster has taken. No cluster has it.
+pub(crate) const GONE: u64 = u64::MAX;
 
 /// Returns whether this is the cluster from which this one was promoted.
 pub(crate) fn is_old_source(following: &Following, rival: &Rival) -> bool {
@@ -30,6 +35,25 @@ pub(crate) fn is_old_source(following: &Following, rival: &Rival) -> bool {
 
 fn is_known(following: &Following, cluster: u64) -> bool {
     following.source == cluster || following.rivals.iter().any(|it| it.cluster == cluster)
+}
+
+/// Returns whether the cluster with this status was promoted after one of these clusters.
+fn comes_after(status: &StatusResponse, is_it: impl Fn(u64) -> bool) -> bool {
+    let earlier = status.rivals.iter().map(|it| it.cluster_id).chain([status.source_cluster_id]);
+    earlier.filter(|id| ![0, GONE].contains(id)).any(is_it)
+}
+
+/// Returns whether the cluster with this status knows this one as an earlier primary.
+pub(crate) fn is_watched_by(host: &impl Host, status: &StatusResponse) -> bool {
+    let own = host.state().client_urls();
+    comes_after(status, |id| id == host.cluster_id())
+        || status.rivals.iter().flat_map(|it| &it.client_urls).any(|url| own.contains(url))
+}
+
+/// Returns the command that ends the watching of a rival.
+pub(crate) fn stop_command(following: &Following, rival: &Rival) -> String {
+    let urls = if is_old_source(following, rival) { String::new() } else { rival.urls.join(",") };
+    format!("`{}`", format!("raft-kv follow stop {urls}").trim_end())
 }
 
 fn watched(host: &impl Host, following: &Following) -> Vec<Rival> {
@@ -85,13 +109,17 @@ async fn watch(host: &impl Host, (number, rival): (usize, &Rival), session: u64)
             }
         }
         .await;
-        host.note_rival(number, failure_to_fence(following, &error));
+        let is_replaced = error.cause() == Some(Cause::Standby) && is_old_source(following, rival);
+        if is_replaced && !host.state().following().obstacle.is_empty() {
+            let _ = report(host, session, Finding::Obstacle(String::new())).await;
+        }
+        host.note_rival(number, failure_to_fence(following, rival, &error));
         sleep(if error.is_denial() { DENIED_PAUSE } else { FENCE_PAUSE }).await;
     }
 }
 
 /// Returns the obstacle for a failed look. Silence is none, because a rival may be gone for ever.
-fn failure_to_fence(following: &Following, error: &Error) -> Option<String> {
+fn failure_to_fence(following: &Following, rival: &Rival, error: &Error) -> Option<String> {
     let may_serve = match error.cause()? {
         Cause::Replaced | Cause::Refused | Cause::Denied => true,
         // A restored cluster may share its id with the old primary.
@@ -101,41 +129,51 @@ fn failure_to_fence(following: &Following, error: &Error) -> Option<String> {
     may_serve.then(|| {
         format!(
             "a server at an earlier primary's address may accept writes, and cannot be fenced: \
-             {error}. Run `raft-kv follow fence` there, or else `raft-kv follow stop` here"
+             {error}. Run `raft-kv follow fence` there, or else {} here",
+            stop_command(following, rival)
         )
     })
 }
 
-/// Looks at the cluster that a rival follows or has stepped down for. If that was promoted from the
-/// rival, it becomes a rival too. Otherwise it may be unrelated, so this returns an obstacle.
+/// Finds the primary that a rival follows or has stepped down for. If that was promoted after a known
+/// cluster, it becomes a rival too. Otherwise it may be unrelated, so this returns an obstacle.
 pub(crate) async fn trace_primary(
     host: &impl Host,
     rival: &Rival,
     status: &StatusResponse,
     session: u64,
 ) -> Option<String> {
-    let cluster =
-        if is_standby(status) { status.source_cluster_id } else { status.successor_cluster_id };
-    if [0, host.cluster_id()].contains(&cluster) || is_known(host.state().following(), cluster) {
-        return None;
-    }
-    let urls = status.source_urls.clone();
-    let found = async {
-        let primary = Source::first_of(host, &urls, 0, |it| it.require_id(cluster)).await?;
-        primary.follow_status().await
-    };
-    match found.await {
-        Ok(primary) if is_standby(&primary) => return None,
-        Ok(primary) if rival.cluster != 0 && primary.source_cluster_id == rival.cluster => {
-            warn!(cluster = format_args!("{cluster:x}"), "another cluster was promoted too");
-            remember(host, Rival { cluster, urls, common_revision: 0 }, session).await;
+    let following = &host.state().cluster.following;
+    let is_related = |id: u64| id == host.cluster_id() || is_known(following, id);
+    let (mut status, mut cluster) = (status.clone(), 0);
+    for _ in 0..HOPS_MAX {
+        cluster = if is_standby(&status) {
+            status.source_cluster_id
+        } else {
+            status.successor_cluster_id
+        };
+        if cluster == 0 || is_related(cluster) {
+            return None;
         }
-        Ok(_) | Err(_) => {}
+        let urls = std::mem::take(&mut status.source_urls);
+        let found = async {
+            let next = Source::first_of(host, &urls, 0, |it| it.require_id(cluster)).await?;
+            next.follow_status().await
+        };
+        let Ok(next) = found.await else { break };
+        if !is_standby(&next) && next.successor_cluster_id == 0 {
+            if comes_after(&next, is_related) {
+                warn!(cluster = format_args!("{cluster:x}"), "another cluster was promoted too");
+                remember(host, Rival { cluster, urls, common_revision: 0 }, session).await;
+            }
+            break;
+        }
+        status = next;
     }
     Some(format!(
         "an earlier primary has given way to cluster {cluster:x}, which may accept writes too. Run \
-         `raft-kv follow fence` at one of the two. If that cluster is unrelated or gone, run `raft-kv \
-         follow stop` here"
+         `raft-kv follow fence` at one of the two. If that cluster is unrelated or gone, run {} here",
+        stop_command(following, rival)
     ))
 }
 
@@ -176,6 +214,38 @@ pub(crate) async fn name(host: &impl Host, urls: &[String]) -> Result<(), Error>
     let rivals = urls.iter().map(|url| Rival { urls: vec![url.clone()], ..Rival::default() });
     let session = host.state().following().session;
     set(host, rivals.collect(), session).await
+}
+
+/// Ends the watching of the rivals at these URLs, and describes the result. Without URLs that is the old
+/// source, or else all of them.
+pub(crate) async fn forget(host: &impl Host, named: &[String]) -> Result<String, Error> {
+    let following = &host.state().cluster.following;
+    let all = watched(host, following);
+    if let Some(url) = named.iter().find(|url| !all.iter().any(|it| it.urls.contains(url))) {
+        return Err(Error::Obstacle(format!(
+            "this cluster does not watch {url}; see `raft-kv follow status`"
+        )));
+    }
+    let is_meant = |rival: &Rival| match named {
+        [] => following.source == 0 || is_old_source(following, rival),
+        _ => rival.urls.iter().any(|url| named.contains(url)),
+    };
+    let ends_source =
+        named.is_empty() || all.iter().any(|it| is_old_source(following, it) && is_meant(it));
+    if ends_source {
+        commit(host, Step::Stop(true)).await?;
+    }
+    let mut rivals = following.rivals.clone();
+    rivals.retain(|it| if is_old_source(following, it) { !ends_source } else { !is_meant(it) });
+    let session = host.state().following().session;
+    set(host, rivals, session).await?;
+    let rest = watched(host, host.state().following()).into_iter().flat_map(|it| it.urls);
+    let rest = Some(rest.collect::<Vec<_>>().join(",")).filter(|it| !it.is_empty());
+    Ok(format!(
+        "This cluster no longer watches {}, and will not fence it.{}",
+        if named.is_empty() { "its old source".to_owned() } else { named.join(",") },
+        rest.map_or_else(String::new, |it| format!(" It still watches {it}.")),
+    ))
 }
 
 async fn set(host: &impl Host, rivals: Vec<Rival>, session: u64) -> Result<(), Error> {

@@ -146,11 +146,13 @@ fn superseded(Successor { cluster, common_revision, .. }: Successor, revision: i
 fn next_step(state: &State, contact: &Contact, status: &StatusResponse) -> String {
     let following = state.following();
     let cause = contact.failure.as_ref().and_then(Error::cause);
-    let watches_source = !following.is_stopped && !status.source_urls.is_empty();
     let text = match status.state() {
-        pb::State::Promoted if watches_source || !following.rivals.is_empty() => {
+        pb::State::Promoted if !following.is_stopped && !status.source_urls.is_empty() => {
             "send all clients here. If the old source will not be a standby, stop it, and then run \
              `raft-kv follow stop`"
+        }
+        pb::State::Promoted if !following.rivals.is_empty() => {
+            "send all clients here. Once a watched cluster cannot return, run `raft-kv follow stop URLS`"
         }
         pb::State::Primary | pb::State::Promoted => "",
         pb::State::Promoting => "wait for the promotion",
@@ -212,7 +214,8 @@ fn next_step_when_fenced(
         }
         Some(it) if it.common_revision == revision => {
             "run `raft-kv follow start`, which checks that the successor has all data. If a restore \
-             has made them differ, run `raft-kv follow restart`, which discards this cluster's data"
+             has made them differ, run `raft-kv follow restart`, which discards this cluster's data. \
+             To make this cluster primary instead, run `raft-kv follow promote --source-lost --force`"
         }
         Some(_) => {
             "keep this cluster's own writes with `raft-kv snapshot save`, and then run `raft-kv \

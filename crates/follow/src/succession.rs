@@ -27,9 +27,6 @@ use wire::log::{Attach, Start, StepDown};
 /// The pause after a denied login, each of which costs the other cluster a password check.
 pub(crate) const DENIED_PAUSE: Duration = Duration::from_secs(5);
 
-const RECOVERY: &str = "Move its clients here. Then run `raft-kv follow restart` there, or stop it and \
-    run `raft-kv follow stop` here";
-
 /// Returns the generation in a status. Release 0.2.0 reports only its last promotion.
 pub(crate) fn generation_of(status: &StatusResponse) -> i64 {
     implied_generation(status.promoted_revision, status.was_source_lost).max(status.generation)
@@ -69,6 +66,10 @@ pub(crate) async fn look_at(
             let known = Rival { cluster: source.cluster, ..rival.clone() };
             rivals::remember(host, known, session).await;
         }
+        if rival.cluster == 0 && is_open(&status) && status.revision <= 1 {
+            rivals::remember(host, Rival { cluster: rivals::GONE, ..rival.clone() }, session).await;
+            return Ok(None);
+        }
         third_primary = rivals::trace_primary(host, rival, &status, session).await;
         // A standby's own writes are gone.
         if is_standby(&status) && is_old_source && !before.obstacle.is_empty() {
@@ -86,18 +87,21 @@ pub(crate) async fn look_at(
         }
         source.revision().await?
     };
+    let (common, stop) = (rival.common_revision, rivals::stop_command(before, rival));
+    let recovery = format!(
+        "Move its clients here. Then run `raft-kv follow restart` there, or stop it and run {stop} here"
+    );
     // Only the old source's obstacle is replicated, so that it outlasts the link.
-    let common = rival.common_revision;
     if !is_old_source && revision > common {
         return Ok(third_primary.or(Some(format!(
-            "cluster {:x} is fenced, and may have writes that this cluster lacks. {RECOVERY}",
+            "cluster {:x} is fenced, and may have writes that this cluster lacks. {recovery}",
             source.cluster
         ))));
     }
     if revision > common && before.obstacle.is_empty() {
         let text = format!(
             "the old source has writes that this cluster lacks, after revision {common}, and is \
-             fenced. {RECOVERY}"
+             fenced. {recovery}"
         );
         warn!("{text}");
         report(host, session, Finding::Obstacle(text)).await?;
@@ -138,7 +142,7 @@ async fn settle(
     }
     let is_from_here = status.source_cluster_id == host.cluster_id();
     // An operator has named it as older, which a restored cluster's generation may not show.
-    let is_named = rival.cluster == 0 && !is_from_here;
+    let is_named = rival.cluster == 0 && !rivals::is_watched_by(host, status);
     let is_old_source = rivals::is_old_source(&own, rival);
     if !has_own_fence && !is_named && is_newer(status, host, &own) {
         let successor = Successor {

@@ -12,6 +12,7 @@ use replica::{FeatureLevel, Following, SKIPPED_REVISIONS};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use wire::checkpoint::following::Phase;
+use wire::log::Start;
 use wire::log::follow_change::Step;
 
 /// The time in which a member notices that its source is gone, and reports that to the others.
@@ -27,7 +28,8 @@ enum Presence {
     Yields,
     /// The source follows the cluster at these URLs, which responds.
     Follows(String),
-    Fenced,
+    /// The source or its primary is fenced, and knows this generation.
+    Fenced(i64),
     Serves,
 }
 
@@ -47,6 +49,7 @@ pub(crate) async fn take_over(
         && following.counterpart() == 0
         && cluster.feature_level >= FeatureLevel::SWITCHOVER;
     let refused = |why: &str| Err(Error::obstacle(why));
+    let mut generation = 0;
     match following.phase() {
         Phase::Primary | Phase::Fenced if outranks => require_absence(host, &request.urls).await?,
         _ if !request.urls.is_empty() => {
@@ -61,7 +64,7 @@ pub(crate) async fn take_over(
             return refused("the first copy is incomplete, so there is no state to promote");
         }
         Phase::Following | Phase::Fenced => {
-            require_silence(host, following, request.is_forced, progress).await?;
+            generation = require_silence(host, following, request.is_forced, progress).await?;
         }
         Phase::TakingOver => {}
     }
@@ -77,6 +80,9 @@ pub(crate) async fn take_over(
         let age = format!(", which was current {} s ago", contact.lag.as_secs());
         let age = if contact.source_revision > 0 && following.follows() { &age } else { "" };
         return Ok(format!("Promotion would keep revision {kept}{age}. {}", loss(kept)));
+    }
+    if generation > following.generation() && host.state().can_switch_over() {
+        commit(host, Step::Start(Start { generation, ..Start::default() })).await?;
     }
     if matches!(following.phase(), Phase::Primary | Phase::Fenced) {
         let common = take_back(host, following, &request.urls).await?;
@@ -116,15 +122,16 @@ async fn require_absence(host: &impl Host, urls: &[String]) -> Result<(), Error>
     join_all(urls.iter().map(look)).await.into_iter().collect()
 }
 
+/// Fails unless the source may be taken for lost. Returns a generation that the promotion must exceed.
 async fn require_silence(
     host: &impl Host,
     following: &Following,
     is_forced: bool,
     progress: Progress<'_>,
-) -> Result<(), Error> {
+) -> Result<i64, Error> {
     let cluster = following.counterpart();
     if cluster == 0 {
-        return Ok(());
+        return Ok(0);
     }
     let found = presence_at_any(host, &urls(host), cluster, true).await;
     // Only then can a planned promotion take this one's place.
@@ -133,17 +140,17 @@ async fn require_silence(
         Presence::Serves if is_current => {
             "the source responds; promote without --source-lost, which loses nothing".to_owned()
         }
-        Presence::Yields => return Ok(()),
+        Presence::Yields => return Ok(0),
         // No generation would fence that primary, because the two do not know each other.
         Presence::Follows(urls) => format!(
             "the source responds, and follows another primary; run `raft-kv follow start {urls}`"
         ),
-        Presence::Fenced if is_forced => return Ok(()),
-        _ if is_forced && !is_current => return Ok(()),
+        Presence::Fenced(generation) if is_forced => return Ok(generation),
+        _ if is_forced && !is_current => return Ok(0),
         Presence::Serves => "the source responds, and accepts writes; stop it, or add --force to \
                              fence it and continue with this cluster's data"
             .to_owned(),
-        Presence::Fenced => {
+        Presence::Fenced(_) => {
             "the source or its primary responds, but is fenced; see `raft-kv follow status`. Add \
              --force if no other cluster accepts writes"
                 .to_owned()
@@ -153,12 +160,10 @@ async fn require_silence(
              another server or a proxy has its address, add --force"
         ),
         Presence::Refuses(_) | Presence::Silent => {
-            let has_probes = following.follows() || following.successor.is_some();
-            return if has_probes {
-                require_silence_at_peers(host, progress).await
-            } else {
-                Ok(())
-            };
+            if following.follows() || following.successor.is_some() {
+                require_silence_at_peers(host, progress).await?;
+            }
+            return Ok(0);
         }
     };
     Err(Error::Obstacle(why))
@@ -184,7 +189,7 @@ async fn presence_of_standby(
     match () {
         () if primary == host.cluster_id() => Presence::Yields,
         () if status.obstacles.is_empty() => Presence::Follows(urls.join(",")),
-        () if !is_source => Presence::Fenced,
+        () if !is_source => Presence::Fenced(status.generation),
         // A standby that is stopped or broken does not show whether its own source is lost.
         () => match Box::pin(presence_at_any(host, urls, primary, false)).await {
             Presence::Serves | Presence::Follows(_) => Presence::Follows(urls.join(",")),
@@ -204,12 +209,12 @@ async fn presence(host: &impl Host, url: &str, cluster: u64, is_source: bool) ->
         source.revision().await?;
         if source.kind != Kind::RaftKv {
             let is_fenced = !source.followers_fences().await?.is_empty();
-            return Ok(if is_fenced { Presence::Fenced } else { Presence::Serves });
+            return Ok(if is_fenced { Presence::Fenced(0) } else { Presence::Serves });
         }
         Ok(match source.follow_status().await? {
             status if is_open(&status) => Presence::Serves,
             status if status.successor_cluster_id == host.cluster_id() => Presence::Yields,
-            _ => Presence::Fenced,
+            status => Presence::Fenced(status.generation),
         })
     };
     found.await.unwrap_or_else(|error: Error| match error.cause() {

@@ -199,7 +199,7 @@ pub enum Operation {
     /// Discards this cluster's keys, and copies the cluster at the request's URLs,
     /// or at the known ones.
     Restart = 5,
-    /// Ends all contact with the source, and with earlier primaries.
+    /// Ends all contact with the source, or with the rivals at the request's URLs.
     Stop = 6,
     /// Makes all members relay their clients to the source, or ends that.
     RelayOn = 7,

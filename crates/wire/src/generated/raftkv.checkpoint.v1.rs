@@ -397,7 +397,8 @@ pub mod following {
 /// A cluster that may accept writes beside this one.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Rival {
-    /// 0 if an operator has named the URL, and nothing has been fenced there yet.
+    /// 0 if an operator has named the URL, and nothing has been fenced there yet;
+    /// the highest number if a new cluster has appeared there instead.
     #[prost(uint64, tag = "1")]
     pub cluster: u64,
     #[prost(string, repeated, tag = "2")]

@@ -324,7 +324,7 @@ pub struct Start {
     /// Whether relaying is turned on.
     #[prost(bool, tag = "5")]
     pub relays: bool,
-    /// With `attach`: the source's generation.
+    /// The source's generation. Without `attach` it only raises the known one.
     #[prost(int64, tag = "6")]
     pub generation: i64,
 }

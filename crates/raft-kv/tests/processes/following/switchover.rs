@@ -297,9 +297,53 @@ fn failovers_of_two_standbys_leave_one_primary_once_the_old_one_returns() {
         second.start();
         second.succeeds(FAIL_OVER).await;
         third.succeeds(FAIL_OVER).await;
+        // It knows the old primary only as a rival.
+        let fourth = third.start_follower(1, &[]).await;
+        fourth.succeeds("follow promote --yes").await;
         first.start();
         second.until_state("fenced").await;
-        put(&third.bob(), "key-a", "newest").await;
+        put(&fourth.bob(), "key-a", "newest").await;
+    });
+}
+
+#[test]
+fn failover_beside_a_fenced_source_outranks_that_sources_successor() {
+    block_on(async {
+        let (mut first, mut second) = pair(1, 1).await;
+        let mut third = first.start_follower(1, &[]).await;
+        third.kill();
+        let revision = put(&first.bob(), "key-a", "later").await;
+        until("the put is copied", async || second.status().await["revision"] == revision).await;
+        first.kill();
+        second.succeeds(FAIL_OVER).await;
+        first.start();
+        first.until_obstacle("has taken this one's place").await;
+        let lost = second.status().await["generation"].as_i64().unwrap();
+        second.kill();
+        third.start();
+        third.succeeds(&format!("{FAIL_OVER} --force")).await;
+        assert!(third.status().await["generation"].as_i64().unwrap() > lost);
+    });
+}
+
+#[test]
+fn restored_cluster_that_returns_steps_down_before_a_later_restore_at_the_named_url() {
+    block_on(async {
+        let (mut first, mut second) = pair(1, 1).await;
+        let file = first.path("backup.db");
+        let replace = async |own: &mut Site, lost: &mut Site| {
+            stdout(lost.run(&format!("snapshot save {file}")).await);
+            lost.kill();
+            restore(own, &file);
+            own.start();
+            let url = format!("https://{}", lost.cluster.endpoints()[0]);
+            own.succeeds(&format!("{FAIL_OVER} --force --old-primary={url}")).await;
+        };
+        replace(&mut second, &mut first).await;
+        replace(&mut first, &mut second).await;
+        second.start();
+        second.until_state("fenced").await;
+        put(&first.bob(), "key-a", "newest").await;
     });
 }
 
@@ -315,12 +359,15 @@ fn lost_primary_that_returns_after_a_further_switchover_is_fenced() {
         let third = second.start_follower(1, &[]).await;
         third.succeeds("follow promote --yes").await;
         second.kill();
-        assert_prints(&third.run("follow status").await, true, &[&first.cluster.endpoints()[0]]);
+        let lost = format!("https://{}", first.cluster.endpoints()[0]);
+        assert_prints(&third.run("follow stop https://other:1").await, false, &["does not watch"]);
+        assert_prints(&third.run("follow stop").await, true, &[&format!("still watches {lost}")]);
         first.start();
         first.until_obstacle("Revisions 3 to 3 exist only here").await;
         first.succeeds("follow restart --yes").await;
         first.succeeds("follow verify").await;
         first.assert_same(&third, 0).await;
+        assert!(!third.succeeds(&format!("follow stop {lost}")).await.contains("still watches"));
     });
 }
 

@@ -171,8 +171,8 @@ impl Following {
                 self.0.is_stopped = true;
                 self.0.obstacle.clear();
                 if self.is_primary() {
-                    // The new session voids a late step that would add a rival again.
-                    (self.0.rivals, self.0.session) = (Vec::new(), self.session.wrapping_add(1));
+                    // The new session voids a late step that would list the old source again.
+                    self.0.session = self.session.wrapping_add(1);
                 }
             }
             Step::SetRivals(ref set) if set.session == self.session => {

@@ -70,9 +70,8 @@ impl Following {
             Some(ref attach) if !self.attach(attach, store, auth) => return false,
             Some(_) => {}
         }
-        if start.attach.is_some() {
-            self.0.generation = start.generation;
-        }
+        let kept = if start.attach.is_some() { 0 } else { self.0.generation };
+        self.0.generation = start.generation.max(kept);
         if !start.urls.is_empty() {
             self.0.urls.clone_from(&start.urls);
         }
