@@ -89,6 +89,10 @@ install_go() {
     install_unless 'command -v go' golang-go
 }
 
+install_cfssl() {
+    install_unless 'command -v cfssl' golang-cfssl
+}
+
 install_node() {
     install_unless 'command -v node && command -v npm' nodejs npm
 }

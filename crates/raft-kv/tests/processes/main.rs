@@ -64,6 +64,7 @@ mod registry;
 mod released;
 mod repair;
 mod restored;
+mod revocation_lists;
 mod secure_client;
 mod secure_commands;
 mod service_manager;

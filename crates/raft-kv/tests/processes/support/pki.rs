@@ -59,6 +59,10 @@ impl Ca {
         self.0.pem()
     }
 
+    pub fn key_pem(&self) -> String {
+        self.0.key().serialize_pem()
+    }
+
     pub fn sign(&self, fields: &CertificateParams) -> Leaf {
         let key = KeyPair::generate().unwrap();
         Leaf {

@@ -9,7 +9,8 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer as _};
 /// The serial numbers of revoked certificates, by issuer.
 ///
 /// As in etcd, a list counts because the operator installed it: its signature and its dates are
-/// not checked, so an outdated list still revokes.
+/// not checked, so an outdated list still revokes. Unlike in etcd, the list of a known CA spares the
+/// certificates that are not below that CA, because many CAs count from the same serial number.
 #[derive(Debug, Default)]
 pub struct Revocations(BTreeMap<String, BTreeSet<Vec<u8>>>);
 
@@ -38,27 +39,45 @@ impl Revocations {
     /// Fails if a list names a certificate of a chain, or an intermediate CA above it in the bundle.
     pub(super) fn check_chain(
         &self,
-        mut chain: Vec<Certificate>,
+        sent: Vec<Certificate>,
         authorities: &Authorities,
     ) -> Result<(), String> {
         // A root cannot revoke itself, and may share its serial number with a certificate that it has revoked.
-        let mut intermediates: Vec<_> =
-            authorities.fields().filter(|it| it.subject != it.issuer).collect();
-        while let Some(certificate) = chain.pop() {
-            self.check(&certificate)?;
-            chain.extend(
-                intermediates.extract_if(.., |it| it.subject == certificate.issuer).cloned(),
-            );
+        let bundled = authorities.fields().filter(|it| it.subject != it.issuer);
+        let chain = with_issuers(sent.iter().collect(), bundled.collect());
+        for certificate in &chain {
+            let Certificate { subject, serial, .. } = certificate;
+            let is_ca = chain.iter().any(|it| it.issuer == *subject);
+            let applies = |list: &str| {
+                let above = with_issuers(vec![certificate], chain.clone());
+                let is_known = is_ca && names(list, subject)
+                    || authorities.fields().any(|it| names(list, &it.subject));
+                !is_known || above.iter().any(|it| names(list, &it.issuer))
+            };
+            if self.0.iter().any(|(list, serials)| serials.contains(serial) && applies(list)) {
+                let serial: String = serial.iter().map(|byte| format!("{byte:02X}")).collect();
+                return Err(format!("the certificate {subject:?} with serial {serial} is revoked"));
+            }
         }
         Ok(())
     }
+}
 
-    fn check(&self, certificate: &Certificate) -> Result<(), String> {
-        let Certificate { subject, issuer, serial, .. } = certificate;
-        if self.0.get(issuer).is_some_and(|serials| serials.contains(serial)) {
-            let serial: String = serial.iter().map(|byte| format!("{byte:02X}")).collect();
-            return Err(format!("the certificate {subject:?} with serial {serial} is revoked"));
-        }
-        Ok(())
+/// Adds those of the candidates that are above the certificates, by their names.
+fn with_issuers<'a>(
+    mut chain: Vec<&'a Certificate>,
+    mut candidates: Vec<&'a Certificate>,
+) -> Vec<&'a Certificate> {
+    let mut next = 0;
+    while let Some(certificate) = chain.get(next).copied() {
+        chain.extend(candidates.extract_if(.., |it| it.subject == certificate.issuer));
+        next += 1;
     }
+    chain
+}
+
+/// Returns whether the issuer of a list may be this CA. Go, and so cfssl, drops some attributes of the
+/// CA's name, and reorders the others.
+fn names(list: &str, authority: &str) -> bool {
+    list.split(", ").all(|attribute| authority.split(", ").any(|it| it == attribute))
 }
