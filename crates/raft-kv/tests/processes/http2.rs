@@ -66,6 +66,20 @@ async fn check_authorities(kind: Kind) {
     assert_eq!(answer.status(), ("0", ""), "{kind:?}");
 }
 
+#[test]
+fn valid_authority_is_the_host_of_a_page() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &["--host-whitelist=known"]).await;
+        let client = Client::new(&cluster.endpoints()[0]).await;
+        for (host, status) in [("known:2379", 200), ("other:2379", 421)] {
+            let mut fields = with("/version", ":authority", host);
+            fields.truncate(4);
+            fields[0].1 = b"GET".to_vec();
+            assert_eq!(client.ask(&fields, "").await.unwrap().http_status, status, "{host}");
+        }
+    });
+}
+
 /// A request, and the HTTP status, gRPC status and text that it must return.
 type Case = (&'static str, Vec<(String, Vec<u8>)>, Bytes, (u16, &'static str, &'static str));
 
@@ -299,7 +313,7 @@ fn long_metadata_is_served_and_too_long_fails_one_request() {
     });
 }
 
-/// etcd resets such a request; our member serves it. Neither ends the connection.
+/// etcd resets such a request; our member serves it if only the value is malformed. Neither ends the connection.
 #[test]
 fn metadata_that_is_none_costs_no_other_request_its_connection() {
     block_on(check_invalid_metadata(Kind::RaftKv));
@@ -312,7 +326,11 @@ async fn check_invalid_metadata(kind: Kind) {
         [("x-lines", "a\nb"), ("X-Capital", "a"), ("x y", "a"), (":x", "a"), ("", "a")]
     {
         let answer = client.ask(&with(RANGE, name, value), framed(0, &get("a"))).await;
-        assert_eq!(answer.is_ok(), kind == Kind::RaftKv, "{kind:?} {name}: {answer:?}");
+        assert_eq!(
+            answer.is_ok(),
+            kind == Kind::RaftKv && name == "x-lines",
+            "{kind:?} {name}: {answer:?}"
+        );
         let answer = client.ask(&fields(RANGE), framed(0, &get("a"))).await.unwrap();
         assert_eq!(answer.status(), ("0", ""), "{kind:?} after {name}");
     }
@@ -347,7 +365,11 @@ async fn check_invalid_coded_metadata(kind: Kind) {
         let (response, mut request) = client.begin(block).await.unwrap();
         let _ = request.send_data(framed(0, &get("a")), true);
         let answer = answer(response).await;
-        assert_eq!(answer.is_ok(), kind == Kind::RaftKv, "{kind:?} {name:x?}: {answer:?}");
+        assert_eq!(
+            answer.is_ok(),
+            kind == Kind::RaftKv && value.len() > 1,
+            "{kind:?} {name:x?}: {answer:?}"
+        );
         let answer = client.ask(&fields(RANGE), framed(0, &get("a"))).await.unwrap();
         assert_eq!(answer.status(), ("0", ""), "{kind:?} after {name:x?}");
     }

@@ -43,6 +43,7 @@ mod gateway;
 mod health;
 mod heavy_use;
 mod http2;
+mod identities;
 mod joining;
 mod large_store;
 mod limits;

@@ -69,7 +69,7 @@ pub fn block(fields: &[(String, Vec<u8>)]) -> Vec<u8> {
 }
 
 /// Encodes a length in the seven lower bits of a byte, and in more bytes if needed.
-fn length(block: &mut Vec<u8>, len: usize) {
+pub fn length(block: &mut Vec<u8>, len: usize) {
     if len < 127 {
         return block.push(len as u8);
     }
@@ -125,8 +125,13 @@ impl Client {
     pub async fn new(endpoint: &str) -> Client {
         let socket = tokio::net::TcpStream::connect(endpoint).await.unwrap();
         socket.set_nodelay(true).unwrap();
+        Client::over(socket).await
+    }
+
+    /// Uses an open connection.
+    pub async fn over(socket: impl AsyncReadExt + AsyncWriteExt + Send + 'static) -> Client {
         let (near, far) = tokio::io::duplex(1 << 20);
-        let (mut from_member, to_member) = socket.into_split();
+        let (mut from_member, to_member) = tokio::io::split(socket);
         let (from_library, mut to_library) = tokio::io::split(far);
         let blocks = Arc::default();
         tokio::spawn(async move { tokio::io::copy(&mut from_member, &mut to_library).await });

@@ -1,17 +1,16 @@
-//! Drops header fields that this server does not read, before the HTTP/2 library sees them.
+//! Keeps header fields from the HTTP/2 library for which it would refuse more than etcd does.
 //!
 //! The library resets a request whose `:authority` is no part of a URI. etcd serves any: clientv3 3.5.0
-//! sends `#initially=[http://127.0.0.1:2379]`, and clients that dial a socket by its path send that. So this
-//! field is dropped; and so are two others that come with every request, because the library's work on them
-//! costs more than this filter.
+//! sends `#initially=[http://127.0.0.1:2379]`, and clients that dial a socket by its path send that. Such a
+//! field is dropped.
 //!
 //! Fields are compressed (HPACK, RFC 7541): a field that was sent once is a number afterwards, its place in
 //! a table that both ends keep, the newest entry first. A dropped field never enters the library's table, so
 //! the numbers of older entries are lowered. The library's table holds less than the client's, and thus
 //! gives up entries later, never earlier.
 //!
-//! Names and values that would end the connection are corrected on the way. If they are Huffman-coded,
-//! such a value is replaced, and the field of a name with forbidden characters is dropped.
+//! For a malformed name or value the library would end the connection, with all its requests. Such a name
+//! resets its own request instead, as in etcd, and such a value is replaced.
 //!
 //! The filter also reports short DATA frames, whose number the library does not reveal, and stops
 //! reading when the [`Intake`] requires that.
@@ -424,11 +423,8 @@ mod tests {
             let mut connection = h2::server::handshake(socket).await.unwrap();
             for n in 0..REQUESTS {
                 let (request, mut respond) = connection.accept().await.unwrap().unwrap();
-                assert_eq!(request.uri(), &*format!("/path-{}", n % 5));
-                let mut expected = headers(n);
-                expected.remove("te");
-                expected.remove("user-agent");
-                assert_eq!(request.headers(), &expected, "request {n}");
+                assert_eq!(request.uri(), &*format!("http://host-{}/path-{}", n * n % 7, n % 5));
+                assert_eq!(request.headers(), &headers(n), "request {n}");
                 respond.send_response(http::Response::new(()), true).unwrap();
             }
             // Until the client has taken its answers.
@@ -450,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_the_same_but_for_what_is_unread() {
+    fn valid_requests_pass_unchanged() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         for pipe_bytes in [1 << 20, 1000, 10] {
             runtime.block_on(requests_arrive(pipe_bytes));
@@ -459,9 +455,9 @@ mod tests {
 
     #[test]
     fn dropped_fields_and_long_blocks_count_as_read() {
-        // A value of 15,000 bytes, for `user-agent` and for `accept`.
-        for (name, frames) in [(b"\x0f\x2b", 1), (b"\x0f\x04", 8)] {
-            let field = [&name[..], b"\x7f\x99\x74", &[b'a'; 15_000]].concat();
+        // A value of 15,000 bytes, for `:authority` and for `accept`.
+        for (name, frames) in [(&b"\x01"[..], 1), (b"\x0f\x04", 8)] {
+            let field = [name, b"\x7f\x99\x74", &[b'/'; 15_000]].concat();
             let mut sent = vec![0; PREFACE_BYTES];
             for n in 0..400 {
                 let kind = if n % frames == 0 { HEADERS } else { CONTINUATION };
