@@ -2,7 +2,6 @@
 //! clients in turn.
 
 use crate::base::fair_queue::{FairQueue, Holder, Largest};
-use crate::base::os::priority;
 use futures_util::FutureExt;
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -55,17 +54,17 @@ impl Workers {
     /// # Errors
     /// When the system gives no thread.
     pub fn for_reads() -> io::Result<Workers> {
-        Workers::start("read", &[Length::Medium, Length::Long], || ())
+        Workers::start("read", &[Length::Medium, Length::Long])
     }
 
-    /// Starts threads of a low priority for bcrypt, one for every two cores.
+    /// Starts threads for bcrypt. One for every two cores bounds what a flood of logins takes.
     ///
     /// # Errors
     /// When the system gives no thread.
     pub fn for_passwords() -> io::Result<Workers> {
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let threads = vec![Length::Long; (cores / 2).clamp(1, 8)];
-        Workers::start("bcrypt", &threads, priority::lower_for_this_thread)
+        Workers::start("bcrypt", &threads)
     }
 
     /// Starts so many threads that wait for the disk.
@@ -73,17 +72,16 @@ impl Workers {
     /// # Errors
     /// When the system gives no thread.
     pub fn for_disk(name: &str, threads: usize) -> io::Result<Workers> {
-        Workers::start(name, &vec![Length::Long; threads], || ())
+        Workers::start(name, &vec![Length::Long; threads])
     }
 
     /// Starts one thread for each length, which takes work up to that length.
-    fn start(name: &str, threads: &[Length], prepare: fn()) -> io::Result<Workers> {
+    fn start(name: &str, threads: &[Length]) -> io::Result<Workers> {
         let workers =
             Workers { queue: Arc::default(), are_alike: !threads.contains(&Length::Medium) };
         for (number, &longest) in threads.iter().enumerate() {
             let queue = Arc::clone(&workers.queue);
             std::thread::Builder::new().name(format!("{name}-{number}")).spawn(move || {
-                prepare();
                 while let Some(work) = queue.next(longest) {
                     work();
                 }
