@@ -73,12 +73,22 @@ fn run(http: &mut Http, endpoint: &str, line: &str) -> (u16, Vec<Value>) {
         if let Some(token) = object["token"].as_str() {
             http.headers += &format!("Authorization: {token}\r\n");
         }
+        drop_fields_of_3_4(object);
         if mark.starts_with('~') {
             *object = object["code"].take();
         }
         mask(object);
     }
     (status, objects)
+}
+
+fn drop_fields_of_3_4(object: &mut Value) {
+    let has_code = object.get("code").is_some();
+    match object.get_mut("error") {
+        Some(Value::Object(error)) => error.retain(|name, _| name == "code" || name == "message"),
+        Some(_) if has_code => drop(object.as_object_mut().unwrap().remove("error")),
+        _ => {}
+    }
 }
 
 #[test]
@@ -123,7 +133,8 @@ fn to_json(message: &DynamicMessage, options: &SerializeOptions) -> Value {
 
 /// Converts a response to protobuf, after checking that nothing is lost: its JSON must be canonical.
 fn to_protobuf(rpc: &MethodDescriptor, (status, json): (u16, Value)) -> Answered {
-    let json = json.get(if status == 200 { "result" } else { "error" }).unwrap_or(&json);
+    let inner = json.get(if status == 200 { "result" } else { "error" });
+    let json = inner.filter(|it| it.is_object()).unwrap_or(&json);
     if status != 200 {
         let code = Code::from(json["code"].as_i64().unwrap() as i32);
         return Err(Status::new(code, format!("{status}: {}", json["message"])));

@@ -162,6 +162,8 @@ fn calls_need_the_tokens_and_permissions_of_grpc() {
             assert_eq!(http.post("/v3/kv/put", put("k", "v")).0, 403);
             let (status, error) = http.post("/v3/maintenance/snapshot", "");
             assert_eq!((status, &error["error"]["code"]), (403, &json!(7)));
+            let of_3_4 = ["grpc_code", "http_code", "http_status"].map(|it| &error["error"][it]);
+            assert_eq!(json!(of_3_4), json!([7, 403, "Forbidden"]));
         }
         let mut expired = Http::new(&endpoint).with("Authorization: old");
         assert_eq!(expired.post("/v3/kv/put", put("k", vec![0; 1_000_000])).0, 401);

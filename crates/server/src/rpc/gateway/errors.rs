@@ -29,13 +29,24 @@ pub(super) fn stream_error_response(status: &Status) -> Response<Bytes> {
     response(http_status(status), JSON, error_line(status))
 }
 
-/// Returns the last line of a stream that failed.
+/// Returns the last line of a stream that failed. Beside `code` and `message` it has the fields of etcd 3.4,
+/// without which some libraries crash.
 pub(super) fn error_line(status: &Status) -> String {
-    format!("{{\"error\":{}}}\n", error_object(status))
+    let (code, http) = (status.code() as i32, http_status(status));
+    let error = json!({
+        "code": code,
+        "message": status.message(),
+        "grpc_code": code,
+        "http_code": http.as_u16(),
+        "http_status": http.canonical_reason().unwrap_or_default(),
+    });
+    format!("{}\n", json!({"error": error}))
 }
 
+/// Returns the body of a response that failed. etcd 3.4 repeats the message in `error`.
 fn error_object(status: &Status) -> String {
-    json!({"code": status.code() as i32, "message": status.message()}).to_string()
+    let (code, message) = (status.code() as i32, status.message());
+    json!({"code": code, "message": message, "error": message}).to_string()
 }
 
 fn http_status(status: &Status) -> StatusCode {
