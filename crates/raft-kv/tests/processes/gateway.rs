@@ -279,3 +279,15 @@ fn http2_carries_many_large_calls_at_once() {
         assert!(kvs.len() == 20 && kvs.iter().all(|kv| kv["value"] == value));
     });
 }
+
+#[test]
+fn first_lease_waits_for_the_feature_level_while_a_founder_is_missing() {
+    block_on(async {
+        let mut cluster = Cluster::new(Kind::RaftKv, 3, &[]);
+        cluster.members[..2].iter_mut().for_each(|member| member.start());
+        cluster.members[0].says("ready to serve", 0).await;
+        let (status, lease) =
+            Http::new(&cluster.endpoints()[0]).post("/v3/lease/grant", json!({"TTL": 60}));
+        assert_eq!((status, &lease["TTL"]), (200, &json!("60")), "{lease}");
+    });
+}

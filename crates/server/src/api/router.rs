@@ -11,6 +11,7 @@ use crate::rpc::call::audit::Kind;
 use crate::rpc::call::{Call, CallRecorder, Caller, Method, RpcRecorder, metadata_value, status};
 use bytes::Bytes;
 use replica::{Actor, LeaderContact};
+use replica::{FeatureLevel, RequestKind};
 use std::sync::Arc;
 use tonic::Status;
 use tracing::debug;
@@ -84,6 +85,7 @@ pub fn route(service: &Shared, caller: &mut Caller, path: &str) -> Result<Method
             false => route_while_following(service, caller, Scope::of(path), rpc),
         })
         .map(|method| require_leader(service, caller, method))
+        .map(|method| await_leases(service, path, method))
         .inspect_err(
             |status| debug!(client = %caller, path, reason = status.message(), "rejected a call"),
         )
@@ -222,6 +224,22 @@ fn admit(service: &Shared, caller: &Caller) -> Result<(), Status> {
         return Err(status::catching_up());
     }
     Ok(())
+}
+
+/// Makes a call that needs leases wait for the feature level of a new cluster.
+fn await_leases(service: &Shared, path: &str, method: Method<Shared>) -> Method<Shared> {
+    const SERVICES: [&str; 3] = ["/etcdserverpb.Lease/", "/v3lockpb.", "/v3electionpb."];
+    if service.published.load().cluster.feature_level >= FeatureLevel::LEASES
+        || !SERVICES.iter().any(|it| path.starts_with(it))
+    {
+        return method;
+    }
+    Method::Later(Box::new(|service, caller| {
+        Box::pin(async move {
+            service.until_level_allows(RequestKind::LeaseGrant).await;
+            Ok((method, caller))
+        })
+    }))
 }
 
 /// Refuses the call of a client that asks to fail without a leader. During an election the call waits,

@@ -34,11 +34,15 @@ impl Shared {
         Ok(())
     }
 
-    /// Waits briefly for the feature level of a kind. A new cluster needs a moment to find out what
-    /// all of its members support.
+    /// Waits for the feature level of a kind. A new cluster needs a moment to find out what all of its
+    /// members support, and a request timeout if one of them has not started.
     pub(super) async fn until_level_allows(&self, kind: RequestKind) {
         let began = std::time::Instant::now();
-        while self.check_level(kind).is_err() && began.elapsed() < self.config.election {
+        let limit = || match self.published.load().cluster.feature_level {
+            FeatureLevel::FIRST => 2 * self.config.request_timeout(),
+            _ => self.config.election,
+        };
+        while self.check_level(kind).is_err() && began.elapsed() < limit() {
             tokio::time::sleep(MEMBER_CHANGE_PAUSE).await;
         }
     }
