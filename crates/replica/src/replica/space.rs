@@ -238,8 +238,9 @@ impl Replica {
     }
 
     fn due_compaction(&mut self) -> Option<Proposal> {
-        let state = &self.context.state;
-        let is_short = self.quota().is_half_used(self.charged_bytes())
+        let (state, quota, bytes) = (&self.context.state, self.quota(), self.charged_bytes());
+        let has_grown = self.space.compaction.has_grown(bytes, quota.bytes().saturating_sub(bytes));
+        let is_short = has_grown && quota.is_half_used(bytes)
             || self.space.disk.level() > DiskLevel::Ample
             || self.alarms().restrict(AlarmKind::NoSpace);
         let now = Duration::from_micros(self.space.tick.as_micros() as u64 * self.context.now);

@@ -24,12 +24,21 @@ pub(crate) struct AutoCompaction {
     target: i64,
     /// The revision at the last call. It falls when a standby discards its copy.
     revision: i64,
+    /// The smallest size of the store since the last target, in bytes.
+    lowest_bytes: u64,
 }
 
 impl AutoCompaction {
     pub(crate) fn new(retention: Option<HistoryRetention>) -> AutoCompaction {
         let (samples, last) = (VecDeque::new(), Duration::ZERO);
-        AutoCompaction { retention, samples, last, target: 0, revision: 0 }
+        AutoCompaction { retention, samples, last, target: 0, revision: 0, lowest_bytes: u64::MAX }
+    }
+
+    /// Notes the store's size. Returns whether it has grown by half of the `free_bytes` since the last
+    /// compaction. Otherwise the store is large because of its live keys, and a compaction frees little.
+    pub(crate) fn has_grown(&mut self, store_bytes: u64, free_bytes: u64) -> bool {
+        self.lowest_bytes = self.lowest_bytes.min(store_bytes);
+        store_bytes - self.lowest_bytes > free_bytes / 2
     }
 
     /// Notes the store's `revision` at the time `now` since the start. Returns the revision up to
@@ -55,6 +64,7 @@ impl AutoCompaction {
                 let interval = if is_space_short { URGENT_INTERVAL } else { REVISIONS_INTERVAL };
                 if now >= self.last + interval {
                     (self.last, self.target) = (now, revision.saturating_sub(kept).max(0));
+                    self.lowest_bytes = u64::MAX;
                 }
             }
         }
@@ -89,6 +99,18 @@ mod tests {
         schedule.target(HOUR / 2, 1, false);
         assert_eq!(schedule.target(HOUR, 600, false), 0);
         assert_eq!(schedule.target(HOUR * 3 / 2, 700, false), 1);
+    }
+
+    #[test]
+    fn only_growth_since_the_last_compaction_is_a_reason_to_hurry() {
+        let mut schedule = AutoCompaction::new(Some(HistoryRetention::Revisions(50)));
+        let mut hurries = |bytes| {
+            let has_grown = schedule.has_grown(bytes, 100 - bytes);
+            schedule.target(Duration::from_secs(bytes), 1000, has_grown);
+            has_grown
+        };
+        let sizes = [55, 60, 70, 71, 72, 56, 70, 75];
+        assert_eq!(sizes.map(&mut hurries), [false, false, false, true, false, false, false, true]);
     }
 
     #[test]
