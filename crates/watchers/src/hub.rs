@@ -496,11 +496,11 @@ impl Hub {
             Read::Compacted => {
                 return Some(Next::Response(self.cancel_compacted(number, now).into()));
             }
-            Read::Events(events, _) if events.is_empty() => None,
-            Read::Events(events, revision) => {
+            Read::Events(events, ..) if events.is_empty() => None,
+            Read::Events(events, revision, cuts) => {
                 let head = response(watcher.id, revision, now);
                 let fragment_bytes = watcher.options.fragment.then_some(self.limits.fragment_bytes);
-                let mut response = Response { head, events, fragment_bytes };
+                let mut response = Response { head, events, cuts, fragment_bytes };
                 let is_read = response.unread_bytes() == 0;
                 Some(if is_read { Next::Response(response) } else { Next::Unread(response) })
             }

@@ -3,7 +3,7 @@
 use crate::encoded_events::Field;
 use bytes::Bytes;
 use prost::Message;
-use proto::etcdserverpb::WatchResponse;
+use proto::etcdserverpb::{ResponseHeader, WatchResponse};
 use store::{HasValues, Value};
 
 /// A response, in one message or several.
@@ -13,13 +13,23 @@ pub struct Response {
     pub(crate) head: WatchResponse,
     /// The events, each as a field of the response.
     pub(crate) events: Vec<Field>,
+    /// The places at which the events are split into separate responses.
+    pub(crate) cuts: Vec<Cut>,
     /// The length from which a message with several events is taken apart, if the watcher wants that.
     pub(crate) fragment_bytes: Option<usize>,
 }
 
+/// The end of a revision whose events are a response of their own.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Cut {
+    /// The number of events up to here.
+    pub(crate) events: usize,
+    pub(crate) revision: i64,
+}
+
 impl From<WatchResponse> for Response {
     fn from(head: WatchResponse) -> Response {
-        Response { head, events: Vec::new(), fragment_bytes: None }
+        Response { head, events: Vec::new(), cuts: Vec::new(), fragment_bytes: None }
     }
 }
 
@@ -52,28 +62,41 @@ impl Response {
     /// Visits the messages of the response, which must be sent one after the other with nothing between. Each has the
     /// fields of a [`WatchResponse`], and those of its events behind them, encoded.
     pub fn messages(mut self, mut visit: impl FnMut(&WatchResponse, &[Bytes])) {
-        let len = |head: &WatchResponse, events: &[Bytes]| {
-            head.encoded_len() + events.iter().map(Bytes::len).sum::<usize>()
-        };
-        let bytes_max = self.fragment_bytes.unwrap_or(usize::MAX);
         let all: Vec<Bytes> = self.events.into_iter().map(Field::into_bytes).collect();
-        if all.len() < 2 || len(&self.head, &all) < bytes_max {
-            return visit(&self.head, &all);
+        let (last, mut start) = (self.head.header, 0);
+        for Cut { events, revision } in self.cuts {
+            self.head.header = last.map(|header| ResponseHeader { revision, ..header });
+            fragments(&mut self.head, &all[start..events], self.fragment_bytes, &mut visit);
+            start = events;
         }
-        self.head.fragment = true;
-        let mut rest = &all[..];
-        while !rest.is_empty() {
-            let mut bytes = self.head.encoded_len();
-            let fits = |event: &&Bytes| {
-                bytes += event.len();
-                bytes < bytes_max
-            };
-            let count = rest.iter().take_while(fits).count().max(1);
-            let (events, later) = rest.split_at(count);
-            self.head.fragment = !later.is_empty();
-            visit(&self.head, events);
-            rest = later;
-        }
+        self.head.header = last;
+        fragments(&mut self.head, &all[start..], self.fragment_bytes, &mut visit);
+    }
+}
+
+/// Visits one response, in several messages if it has at least `bytes_max`.
+fn fragments(
+    head: &mut WatchResponse,
+    mut rest: &[Bytes],
+    bytes_max: Option<usize>,
+    visit: &mut impl FnMut(&WatchResponse, &[Bytes]),
+) {
+    let len = || head.encoded_len() + rest.iter().map(Bytes::len).sum::<usize>();
+    let Some(bytes_max) = bytes_max.filter(|max| rest.len() > 1 && len() >= *max) else {
+        return visit(head, rest);
+    };
+    head.fragment = true;
+    while !rest.is_empty() {
+        let mut bytes = head.encoded_len();
+        let fits = |event: &&Bytes| {
+            bytes += event.len();
+            bytes < bytes_max
+        };
+        let count = rest.iter().take_while(fits).count().max(1);
+        let (events, later) = rest.split_at(count);
+        head.fragment = !later.is_empty();
+        visit(head, events);
+        rest = later;
     }
 }
 
@@ -87,7 +110,7 @@ mod tests {
             let head = WatchResponse { watch_id: 7, ..WatchResponse::default() };
             let events = events.iter().map(|len| Field::Encoded(vec![0; *len].into())).collect();
             let mut messages = Vec::new();
-            Response { head, events, fragment_bytes }.messages(|head, events| {
+            Response { head, events, cuts: Vec::new(), fragment_bytes }.messages(|head, events| {
                 let lens: Vec<usize> = events.iter().map(Bytes::len).collect();
                 messages.push((head.fragment, lens));
             });

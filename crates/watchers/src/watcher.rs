@@ -4,11 +4,18 @@ use crate::encoded_events::{EncodedEvents, Field};
 use crate::gaps::Gaps;
 use crate::hub::Limits;
 use crate::key_range::KeyRange;
+use crate::response::Cut;
 use store::{Address, ChangeRef, View};
 
 /// Numbers of consecutive changes of other keys after which a watcher's next change is looked for in
 /// the index of keys, and the work that this may take: about as much as those changes took.
 const SEEKS: [(usize, usize); 2] = [(16, 512), (512, 16 << 10)];
+
+/// The revisions by which a watcher that lags must be behind to get several in one response. Some
+/// libraries read only the first event, because etcd joins revisions only for a watcher that catches up.
+const JOINED_BEHIND_MIN: i64 = 1024;
+/// About the bytes of a response without its events.
+const HEAD_BYTES: usize = 40;
 
 /// A watcher, and how far it has read. There may be millions.
 #[derive(Clone, Debug)]
@@ -56,7 +63,7 @@ pub(crate) struct Caches {
 #[derive(Debug)]
 pub(crate) enum Read {
     /// All events up to this revision, each as a field of a response. There may be none.
-    Events(Vec<Field>, i64),
+    Events(Vec<Field>, i64, Vec<Cut>),
     /// The next change is an event of this revision, which is too long to be collected.
     Long(i64),
     /// The next change was compacted.
@@ -71,6 +78,12 @@ struct OpenRevision {
     earlier_events: usize,
     bytes: usize,
     changes: usize,
+}
+
+impl OpenRevision {
+    fn new(revision: i64, first: Address, earlier_events: usize) -> OpenRevision {
+        OpenRevision { revision, first, earlier_events, bytes: 0, changes: 0 }
+    }
 }
 
 impl Watcher {
@@ -111,6 +124,8 @@ impl Watcher {
         work: &mut usize,
     ) -> Read {
         let (mut events, mut bytes, mut read_to) = (Vec::new(), 0, 0);
+        let (mut cuts, mut last_event) = (Vec::new(), 0);
+        let joined_below = if self.lags() { view.revision().0 - JOINED_BEHIND_MIN } else { 0 };
         let (mut open, mut gap): (Option<OpenRevision>, _) = (None, (self.next, 0));
         while self.next < self.until && !self.options.is_lost {
             let (at, Some(change)) = (self.next, view.change(self.next)) else {
@@ -130,39 +145,46 @@ impl Watcher {
             } else {
                 self.note_gap(&mut caches.gaps, std::mem::replace(&mut gap, (self.next, 0)), at);
                 if self.passes(&change) {
-                    let (first, earlier_events) = (at, events.len());
-                    let new =
-                        OpenRevision { revision, first, earlier_events, bytes: 0, changes: 0 };
-                    let open = open.get_or_insert(new);
+                    let open = open.get_or_insert(OpenRevision::new(revision, at, events.len()));
                     let room = limits.long_bytes - open.bytes;
                     let with_prev = self.wants_prev(&change);
                     let Some(event) = caches.encoded.get(at, &change, with_prev, room) else {
-                        return self.stop_before(open, events);
+                        return self.stop_before(open, events, cuts);
                     };
-                    let len = event.len();
-                    *work = work.saturating_sub(len >> 10);
-                    (bytes, open.bytes) = (bytes + len, open.bytes + len);
+                    *work = work.saturating_sub(event.len() >> 10);
+                    (bytes, open.bytes) = (bytes + event.len(), open.bytes + event.len());
+                    if (joined_below.max(1)..revision).contains(&last_event) {
+                        cuts.push(Cut { events: events.len(), revision: last_event });
+                        bytes += HEAD_BYTES;
+                    }
+                    last_event = revision;
                     events.push(event);
                 }
             }
             if let Some(open) = &mut open {
                 open.changes += 1;
                 if open.changes > limits.work_max {
-                    return self.stop_before(open, events);
+                    return self.stop_before(open, events, cuts);
                 }
             }
         }
         self.note_gap(&mut caches.gaps, gap, self.next);
-        if self.options.is_lost { Read::Compacted } else { Read::Events(events, read_to) }
+        if self.options.is_lost { Read::Compacted } else { Read::Events(events, read_to, cuts) }
     }
 
     /// Goes back to the first event of a long revision. Earlier events are a response of their own.
-    fn stop_before(&mut self, long: &OpenRevision, mut events: Vec<Field>) -> Read {
+    fn stop_before(
+        &mut self,
+        long: &OpenRevision,
+        mut events: Vec<Field>,
+        mut cuts: Vec<Cut>,
+    ) -> Read {
         self.next = long.first;
         events.truncate(long.earlier_events);
+        cuts.retain(|cut| cut.events < events.len());
         match events.is_empty() {
             true => Read::Long(long.revision),
-            false => Read::Events(events, long.revision - 1),
+            false => Read::Events(events, long.revision - 1, cuts),
         }
     }
 

@@ -291,3 +291,24 @@ fn first_lease_waits_for_the_feature_level_while_a_founder_is_missing() {
         assert_eq!((status, &lease["TTL"]), (200, &json!("60")), "{lease}");
     });
 }
+
+#[test]
+fn watcher_that_keeps_up_gets_one_revision_in_each_response() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let mut watch = Http::new(&cluster.endpoints()[0]);
+        watch.send("POST /v3/watch", json!({"create_request": {"key": base64("key")}}));
+        assert_eq!((watch.status(), &watch.line()["result"]["created"]), (200, &json!(true)));
+        let (client, mut puts) =
+            (crate::support::archive::connect(&cluster.members[0]), tokio::task::JoinSet::new());
+        for client in std::iter::repeat_n(client, 100) {
+            puts.spawn(async move { crate::support::store::put(&client, "key", 1).await.unwrap() });
+        }
+        puts.join_all().await;
+        for revision in 2..102 {
+            let result = watch.line()["result"].take();
+            assert_eq!(result["events"].as_array().unwrap().len(), 1, "{result}");
+            assert_eq!(result["header"]["revision"], revision.to_string());
+        }
+    });
+}
