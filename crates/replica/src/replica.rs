@@ -72,6 +72,8 @@ pub struct Replica {
     cancelled: BTreeSet<RequestId>,
     /// The request whose entry is being applied; between rounds, that of a long command.
     waiter: Option<Waiter>,
+    /// The store's revision before that entry.
+    revision_before: store::Revision,
     /// The revision up to which compacted ones may leave memory now.
     sweep_until: Option<i64>,
     /// Answers that wait until all compacted revisions have left memory.
@@ -135,6 +137,7 @@ impl Replica {
             readiness: ReadinessChecks::default(),
             health: Health::new(times, election, config.leader_priority),
             waiter: None,
+            revision_before: store::Revision(0),
             sweep_until: Some(i64::MAX),
             led_at: 0,
             after_sweep: Vec::new(),
@@ -210,6 +213,11 @@ impl Replica {
     /// Counts the leases that have gone because this member found them expired.
     pub fn expired_leases(&self) -> u64 {
         self.leases.expired
+    }
+
+    /// Returns the last of those, newest first, each with the revision that has deleted its keys.
+    pub fn last_expired(&self) -> impl Iterator<Item = (store::LeaseId, Option<store::Revision>)> {
+        self.leases.last_expired.iter().rev().copied()
     }
 
     /// Whether entries are committed that the store can apply now.

@@ -84,6 +84,61 @@ fn writes_administration_and_denials_are_recorded_without_secrets() {
 }
 
 #[test]
+fn records_name_the_keys_that_were_really_changed() {
+    block_on(async {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("audit");
+        let cluster =
+            Cluster::start(Kind::RaftKv, 1, &[&format!("--audit-log={}", path.display())]).await;
+        let mut http = Http::new(&cluster.endpoints()[0]);
+        let mut post = |path: &str, request: Value| http.post(&format!("/v3/{path}"), request).1;
+        post("lease/grant", json!({"ID": 10, "TTL": 600}));
+        let compare = json!({"key": base64("k"), "target": "CREATE", "create_revision": 0});
+        let put = json!({"request_put": {"key": base64("k"), "lease": 10}});
+        let txn = json!({"compare": [compare], "success": [put]});
+        post("kv/txn", txn.clone());
+        post("kv/txn", txn);
+        post("lock/lock", json!({"name": base64("job"), "lease": 10}));
+        post("lease/revoke", json!({"ID": 10}));
+        post("lock/unlock", json!({"key": base64("job/a")}));
+        post("lease/grant", json!({"ID": 11, "TTL": 3}));
+        post("kv/put", json!({"key": base64("brief"), "lease": 11}));
+
+        let records = records_until(&path, "expiry").await;
+        let writes = records.iter().filter(|it| it["changes"].is_array());
+        let found: Vec<_> =
+            writes.map(|it| json!([it["succeeded"], it["changes"], it["revision"]])).collect();
+        let put = |key, lease| json!({"op": "put", "key": key, "lease": lease});
+        let delete = |key| json!({"op": "delete", "key": key});
+        let expected = json!([
+            [true, [put("k", "a")], 2],
+            [false, [], null],
+            [true, [put("job/a", "a")], 3],
+            [null, [delete("job/a"), delete("k")], 4],
+            [null, [], null],
+            [null, [put("brief", "b")], 5],
+            [null, [delete("brief")], 6],
+        ]);
+        assert_eq!(json!(found), expected);
+    });
+}
+
+#[test]
+fn error_of_a_parser_is_not_recorded_because_it_may_quote_a_value() {
+    block_on(async {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("audit");
+        let cluster =
+            Cluster::start(Kind::RaftKv, 1, &[&format!("--audit-log={}", path.display())]).await;
+        let request = json!({"key": base64("k"), "ignore_value": "secret"});
+        let (status, error) = Http::new(&cluster.endpoints()[0]).post("/v3/kv/put", request);
+        assert!(status == 400 && error.to_string().contains("secret"), "{error}");
+        let records = records_until(&path, "InvalidArgument").await;
+        assert!(!json!(records).to_string().contains("secret"), "{records:?}");
+    });
+}
+
+#[test]
 fn stuck_file_stalls_no_request_and_its_losses_are_counted() {
     block_on(async {
         let folder = tempfile::tempdir().unwrap();

@@ -9,7 +9,7 @@ mod logins;
 mod promotion_checks;
 mod proxy;
 mod relay;
-mod site;
+pub mod site;
 pub mod standby;
 mod switchover;
 mod verdicts;

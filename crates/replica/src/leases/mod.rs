@@ -40,9 +40,12 @@ use renewals::{Answered, NONE, Recipients, Renewals, UNDECIDED};
 use times::{LeaseTimes, Renewal};
 
 use raft::{Index, NodeId, Persist, Term, Ticket};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
-use store::LeaseId;
+use store::{LeaseId, Revision};
+
+/// The expired leases that are remembered: more than one round revokes.
+const LAST_EXPIRED_MAX: usize = 1 << 13;
 
 /// Everything about leases that a member has in memory alone.
 #[derive(Debug)]
@@ -71,6 +74,8 @@ pub(crate) struct Leases {
     expiring: BTreeSet<LeaseId>,
     /// The number of those that have gone so far.
     pub(crate) expired: u64,
+    /// The last of them, each with the revision that has deleted its keys, if it had any.
+    pub(crate) last_expired: VecDeque<(LeaseId, Option<Revision>)>,
     /// No others are revoked for now: clients want to be served, too.
     pub(crate) is_expiry_paused: bool,
     /// No lease is revoked, because the log has no space for the entry.
@@ -104,6 +109,7 @@ impl Leases {
             revoking: BTreeMap::new(),
             expiring: BTreeSet::new(),
             expired: 0,
+            last_expired: VecDeque::new(),
             is_expiry_paused: false,
             is_log_full: false,
             heard: (None, Term(0)),
@@ -141,9 +147,13 @@ impl Leases {
     }
 
     /// Notes that an entry of this term, which revokes a lease, was applied.
-    fn note_revoked(&mut self, lease: LeaseId, term: Term) {
+    fn note_revoked(&mut self, lease: LeaseId, term: Term, deletion: Option<Revision>) {
         self.times.remove(lease);
-        self.expired += u64::from(self.expiring.remove(&lease));
+        if self.expiring.remove(&lease) {
+            self.expired += 1;
+            self.last_expired.drain(..self.last_expired.len().saturating_sub(LAST_EXPIRED_MAX - 1));
+            self.last_expired.push_back((lease, deletion));
+        }
         self.end_revoking(lease, term);
     }
 

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use proto::etcdserverpb::LeaseRevokeRequest;
 use raft::{Membership, NodeId, Status, Term};
 use std::time::Duration;
-use store::LeaseId;
+use store::{LeaseId, Revision};
 
 impl Leases {
     /// Takes the leases of a state that came from a checkpoint, which does not say when they were granted or renewed.
@@ -43,13 +43,18 @@ impl Leases {
     }
 
     /// Notes that a lease was granted, or that an entry that revokes it was applied.
-    pub(crate) fn on_applied(&mut self, context: &Context, lease: LeaseId) {
+    pub(crate) fn on_applied(
+        &mut self,
+        context: &Context,
+        lease: LeaseId,
+        deletion: Option<Revision>,
+    ) {
         if let Some(granted) = context.state.lease(lease) {
             let id = RenewalId { index: context.state.applied().index, sequence: 0 };
             self.times.add(lease, granted.ttl, Renewal { id, at: self.clock.now() });
             self.last = self.last.and(Some(id));
         } else {
-            self.note_revoked(lease, context.state.applied().term);
+            self.note_revoked(lease, context.state.applied().term, deletion);
         }
     }
 

@@ -58,6 +58,7 @@ impl Replica {
         if self.context.state.is_applying() {
             return Ok(self.context.state.resume(entry));
         }
+        self.revision_before = self.context.state.revision();
         if entry.at.term > self.context.state.applied().term {
             self.context.proposals.reached(entry.at.term);
             self.leases.end_term(self.context.state.applied().term);
@@ -85,11 +86,13 @@ impl Replica {
         if members_changed {
             self.on_members_changed(entry);
         }
+        let revision = self.context.state.revision();
+        let made = (self.revision_before < revision).then_some(revision);
         match (lease, &reply) {
             (Some(lease), Some(Reply::Denied(_) | Reply::NotPrimary)) => {
                 self.leases.end_revoking(lease, entry.at.term)
             }
-            (Some(lease), _) => self.leases.on_applied(&self.context, lease),
+            (Some(lease), _) => self.leases.on_applied(&self.context, lease, made),
             (None, _) => {}
         }
         self.checkpoints.freeze_if_due(&mut self.context);

@@ -7,6 +7,7 @@ use crate::base::limits::{
 };
 use crate::node::shared::Shared;
 use crate::node::threads::pending_requests::{self, DeadlinePassed};
+use crate::rpc::call::audit::OF_TASK;
 use crate::rpc::call::{Call, status, within};
 use prost::Message;
 use replica::{Actor, FeatureLevel, Input, Proposal, Reply, RequestKind};
@@ -75,6 +76,9 @@ impl Shared {
         let propose = |request| Input::Propose { request, proposal };
         let reply = pending_requests::submit_and_wait(propose).await.evaluated();
         self.count_if_over_quota(&reply);
+        if let Ok(Some(audited)) = OF_TASK.try_with(Option::clone) {
+            audited.note_write(&reply, &self.published.load().view);
+        }
         match reply {
             Reply::Applied { outcome, revision } => {
                 let outcome = outcome.map_err(|refusal| status::refused(&refusal))?;
@@ -195,6 +199,11 @@ impl Shared {
         ) = &reply
         {
             call.origin().inspect(|origin| origin.note_revision(|| Some(revision.0)));
+        }
+        if let (Some(audited), Ok(reply)) =
+            (call.origin().and_then(|it| it.audited.as_ref()), &reply)
+        {
+            audited.note_write(reply, &self.published.load().view);
         }
         let reply = reply.inspect(|reply| self.count_if_over_quota(reply));
         let result = match reply {

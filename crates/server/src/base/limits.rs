@@ -160,6 +160,8 @@ pub const AUDIT_TEXT_BYTES_MAX: usize = 1024;
 pub const AUDIT_SHORT_TEXT_BYTES_MAX: usize = 64;
 /// Length of an audit record from which further keys are only counted.
 pub const AUDIT_RECORD_BYTES: usize = 512 << 10;
+/// Changed keys that a record lists.
+pub const AUDIT_CHANGES_MAX: usize = 4096;
 /// Failed logins that are logged in one second. Further ones are counted in the next line.
 pub const FAILED_LOGIN_LINES_MAX: u64 = 20;
 /// Interval between two log lines about the same frequent event.

@@ -18,6 +18,7 @@ use crate::node::threads::disk::{DiskHandle, Work};
 use crate::node::threads::inbox::NodeMessage;
 use crate::node::threads::pending_requests::{Replies, ReplyRouter};
 use crate::node::threads::values::ValueWork;
+use crate::rpc::call::effects::Effects;
 use raft::{Fetch, Index, NodeId, Notice, Persist, RoleName};
 use replica::{
     CheckpointWork, ChunkId, Compaction, EventLoop, PeerMessage, Ports, ReadState, Release,
@@ -107,12 +108,25 @@ pub async fn run(
         permits.clear();
         let now = Instant::now();
         ports.watchdog.note_turn(now - started);
+        audit_expiries(event_loop.replica(), &ports.service);
         measure_turn(&metrics, &event_loop, began, now.into_std());
         note_leader(event_loop.replica(), &ports, &mut leader);
         let longest = event_loop.longest_turn().as_micros() as u64;
         ports.service.longest_turn.store(longest, Ordering::Relaxed);
     }
     while let Some(NodeMessage::Event(..)) = inbox.recv().await {}
+}
+
+/// Records the leases that have expired in a turn. The metric has not counted them yet.
+fn audit_expiries(replica: &Replica, service: &Shared) {
+    let Some(log) = &service.setup.audit else { return };
+    let new =
+        replica.expired_leases().saturating_sub(service.setup.metrics.node.expired_leases.get());
+    for (lease, revision) in
+        Vec::from_iter(replica.last_expired().take(new as usize)).into_iter().rev()
+    {
+        log.record_expiry(lease, &Effects::of_revision(revision, &service.published.load().view));
+    }
 }
 
 /// Updates the metrics and the stalls after a turn.

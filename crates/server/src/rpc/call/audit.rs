@@ -1,19 +1,23 @@
 //! The audit log: one line of JSON for each call that it covers, written when the call ends.
 //!
-//! A record holds only the [`Subject`] of a request, which has no place for a value or a secret.
+//! A record holds only the [`Subject`] of a request and its [`Effects`], which have no place for a value or a
+//! secret.
 
 use crate::base::limits::{AUDIT_RECORD_BYTES, AUDIT_SHORT_TEXT_BYTES_MAX, AUDIT_TEXT_BYTES_MAX};
 use crate::base::logging::LogQueue;
 use crate::base::metrics::code_name;
+use crate::rpc::call::effects::Effects;
 use crate::rpc::call::record::Origin;
 use crate::rpc::call::status;
 use crate::settings::monitoring::AuditConfig;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use replica::Reply;
 use std::fmt::Write as _;
 use std::io;
-use std::sync::OnceLock;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use store::{LeaseId, View};
 use tonic::{Code, Status};
 
 /// The kind of a call, which decides whether it is recorded.
@@ -49,6 +53,28 @@ pub struct Audited {
     pub(super) revision: OnceLock<i64>,
     /// The id of the lease that the call grants.
     pub(super) lease: OnceLock<i64>,
+    /// Present once a write of keys was applied. Locked for one write, or to take it.
+    effects: Mutex<Option<Effects>>,
+}
+
+tokio::task_local! {
+    /// The record of the call that a task serves, for the writes that the member makes on its behalf.
+    pub static OF_TASK: Option<Arc<Audited>>;
+}
+
+impl Audited {
+    /// Notes the effects of a write, which the view must have.
+    pub fn note_write(&self, reply: &Reply, view: &View) {
+        let mut noted = self.effects.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_first = noted.is_none();
+        if !noted.get_or_insert_default().note(reply, view) && is_first {
+            *noted = None;
+        }
+    }
+
+    pub(super) fn take_effects(&self) -> Option<Effects> {
+        self.effects.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
 }
 
 /// The audit log of a member.
@@ -90,7 +116,7 @@ impl AuditLog {
         &self,
         origin: &Origin,
         subject: &Subject,
-        revision: Option<i64>,
+        (revision, effects): (Option<i64>, Option<Effects>),
         result: Result<(), &Status>,
     ) {
         let mut line = begin_record();
@@ -102,8 +128,10 @@ impl AuditLog {
         _ = write!(line, ",\"address\":\"{}\"", origin.client);
         line.extend([",\"method\":\"", rpc.service, "/", rpc.metrics.method, "\""]);
         put_subject(&mut line, subject);
-        if let Some(revision) = revision {
-            _ = write!(line, ",\"revision\":{revision}");
+        match (effects, revision) {
+            (Some(effects), _) => put_effects(&mut line, &effects),
+            (None, Some(revision)) => _ = write!(line, ",\"revision\":{revision}"),
+            (None, None) => {}
         }
         line.extend([
             ",\"result\":\"",
@@ -115,6 +143,16 @@ impl AuditLog {
             put_text(&mut line, "error", error.as_bytes());
         }
         line.push_str("}\n");
+        self.queue.push(line.as_bytes());
+    }
+
+    /// Queues the record of a lease that has expired, which has the same fields as that of a call.
+    pub fn record_expiry(&self, lease: LeaseId, effects: &Effects) {
+        let mut line = begin_record();
+        line.push_str(r#","user":"","address":"local","method":"expiry","keys":[]"#);
+        _ = write!(line, ",\"lease\":\"{:x}\"", lease.0);
+        put_effects(&mut line, effects);
+        line.push_str(",\"result\":\"OK\"}\n");
         self.queue.push(line.as_bytes());
     }
 }
@@ -141,6 +179,25 @@ fn put_subject(line: &mut String, Subject { keys, details, .. }: &Subject) {
         line.extend((more > 0).then(|| format!(",\"more_keys\":{more}")));
     }
     details.iter().for_each(|(name, text)| put_text(line, name, text));
+}
+
+fn put_effects(line: &mut String, effects: &Effects) {
+    line.extend(effects.succeeded.map(|it| format!(",\"succeeded\":{it}")));
+    line.push_str(",\"changes\":[");
+    let (end, mut listed) = (line.len() + AUDIT_RECORD_BYTES / 2, 0);
+    while let Some((key, lease)) = effects.changes.get(listed).filter(|_| line.len() < end) {
+        let op = if lease.is_some() { "put" } else { "delete" };
+        line.extend([if listed == 0 { "{" } else { ",{" }, "\"op\":\"", op, "\""]);
+        put_text(line, "key", key);
+        line.extend(lease.filter(|id| *id != 0).map(|id| format!(",\"lease\":\"{id:x}\"")));
+        line.push('}');
+        listed += 1;
+    }
+    line.push(']');
+    if effects.has_more || listed < effects.changes.len() {
+        line.push_str(",\"more_changes\":true");
+    }
+    line.extend(effects.revision.map(|it| format!(",\"revision\":{it}")));
 }
 
 /// Appends the list of keys, until the record is full. Returns how many it has.

@@ -13,6 +13,7 @@ pub mod audit;
 mod backlog;
 mod caller;
 mod deadline;
+pub mod effects;
 mod load;
 #[cfg(test)]
 pub mod memory;

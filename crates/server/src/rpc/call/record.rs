@@ -217,7 +217,8 @@ impl Origin {
                 .details
                 .extend(audited.lease.get().map(|id| ("lease", format!("{id:x}").into())));
             if log.covers(subject.kind, result) {
-                log.record(self, &subject, audited.revision.get().copied(), result);
+                let outcome = (audited.revision.get().copied(), audited.take_effects());
+                log.record(self, &subject, outcome, result);
             }
         }
     }
@@ -225,7 +226,7 @@ impl Origin {
     /// Records a request that was denied before it became a call.
     pub fn audit_denial(&self, status: &Status) {
         if let Some(log) = &self.rpc.calls.audit {
-            log.record(self, &Subject::default(), None, Err(status));
+            log.record(self, &Subject::default(), (None, None), Err(status));
         }
     }
 
@@ -234,7 +235,7 @@ impl Origin {
         if let Some(log) = self.rpc.calls.audit.as_ref().filter(|it| it.covers(Kind::Read, result))
         {
             let keys = vec![(op, span[0].clone(), span[1].clone())];
-            log.record(self, &Subject { keys, ..Subject::default() }, None, result);
+            log.record(self, &Subject { keys, ..Subject::default() }, (None, None), result);
         }
     }
 

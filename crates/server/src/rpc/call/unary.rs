@@ -10,6 +10,7 @@ use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::charge::Charge;
 use crate::net::connections::request_budget::RequestCharge;
 use crate::net::connections::shares::Resource;
+use crate::rpc::call::audit::OF_TASK;
 use crate::rpc::call::caller::Caller;
 use crate::rpc::call::deadline::within;
 use crate::rpc::call::message::{Encoded, decode};
@@ -401,6 +402,7 @@ impl Call {
             Ok(request) => method(request),
             Err(status) => return self.refuse(&status),
         };
+        let answer = OF_TASK.scope(self.origin().and_then(|it| it.audited.clone()), answer);
         self.resume_after(answer, |mut call, (response, charge)| {
             call.result = charge.map(Box::new);
             call.answer(Ok(response));
