@@ -11,6 +11,7 @@ use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinSet;
 use tonic::Code;
 
+use crate::following::site::Site;
 use crate::support::archive::{assert_prints, client, connect};
 use crate::support::cluster::{Cluster, Kind};
 use crate::support::http1::{Http, base64};
@@ -204,6 +205,55 @@ fn leaked_connections_lock_out_no_other_user() {
             put(others.last().unwrap(), "other", 1).await.unwrap();
         }
         assert_eq!(Http::new(&member.endpoint()).get("/livez").0, 200);
+    });
+}
+
+#[test]
+fn idle_connections_are_closed_before_one_that_renews_a_lease() {
+    run_alone(async {
+        raise_open_file_limit();
+        let cluster = teams::start(&["--memory-limit=64MiB"]).await;
+        let (member, holder) = (&cluster.members[0], login(&cluster.members[0], "a").await);
+        grant(&holder, 1).await;
+        let (requests, queue) = unbounded_channel();
+        let renewal = Bytes::from(pb::LeaseKeepAliveRequest { id: 1 }.encode_to_vec());
+        requests.send(renewal.clone()).unwrap();
+        let mut renewals =
+            holder.stream("/etcdserverpb.Lease/LeaseKeepAlive", queue).await.unwrap();
+        renewals.message().await.unwrap().unwrap();
+        let mut idle = Vec::new();
+        for (user, count) in [("a", 450), ("b", 30)] {
+            let token = connect(member).login(user, teams::PASSWORD).await.unwrap();
+            for _ in 0..count {
+                let mut http =
+                    Http::new(&member.endpoint()).with(&format!("Authorization: {token}"));
+                assert_eq!(http.post("/v3/kv/range", json!({"key": base64("k")})).0, 200);
+                idle.push(http);
+            }
+        }
+        member.says("budget=\"connections\"", 0).await;
+        requests.send(renewal).unwrap();
+        renewals.message().await.unwrap().unwrap();
+    });
+}
+
+#[test]
+fn streams_of_one_certificate_lock_out_no_other_without_users() {
+    run_alone(async {
+        raise_open_file_limit();
+        let mut site = Site::new(Kind::RaftKv, 1);
+        site.cluster.members[0].set_flag("memory-limit", "64MiB");
+        site.start();
+        until("it serves", async || site.client("alice").get("key").await.is_ok()).await;
+        let connect = |user| Connection::secured(&site.cluster.endpoints()[0], &site.options(user));
+        let mut leaked = Vec::new();
+        while let Ok(watch) = Watch::open(&connect("alice")).await {
+            leaked.push(watch);
+        }
+        assert!(leaked.len() > 300, "{}", leaked.len());
+        for _ in 0..30 {
+            leaked.push(Watch::open(&connect("root")).await.unwrap());
+        }
     });
 }
 

@@ -55,18 +55,19 @@ pub async fn accept(
     }
 }
 
-/// Returns whether there is memory for one more connection. While logins are required, the oldest
-/// connection without one makes room, so that such connections cannot lock the users out.
+/// Returns whether there is memory for one more connection. While users are told apart, by logins or by
+/// certificates, a connection without one makes room, so that such connections cannot lock the users out.
 fn make_room(service: &Shared) -> bool {
     let (shares, resource) = (&service.resources.shares, Resource::Connections);
     if shares.level(resource).free >= CONNECTION_BYTES {
         return true;
     }
     shares.note_contention(resource);
-    service.published.load().cluster.auth.is_enabled()
-        && shares
-            .largest(resource, Some(b""))
-            .is_some_and(|(_, oldest)| oldest.revoke_some(resource))
+    let has_users = service.published.load().cluster.auth.is_enabled()
+        || shares.largest(resource, None).is_some_and(|(it, _)| !it.holder.user.is_empty());
+    let close_anonymous =
+        || shares.largest(resource, Some(b"")).is_some_and(|(_, it)| it.revoke_some(resource));
+    shares.close_idle(None, None) || has_users && close_anonymous()
 }
 
 /// Serves the connections that this thread is handed, until `stop` turns true.
@@ -155,6 +156,13 @@ async fn connection(
     mut stop: watch::Receiver<bool>,
 ) {
     let (client, distrusted) = (Client::of(&socket), socket.distrusted());
+    // With authentication a login may follow, which must not depend on the share of the certificate.
+    if let Some(name) = &client.common_name
+        && !service.published.load().cluster.auth.is_enabled()
+        && !budget.account.identify(name)
+    {
+        return debug!(%client, "closing a connection beyond the share of its certificate");
+    }
     // Not every socket and system has this option.
     let _ = crate::base::os::tcp::limit_unsent_bytes(&socket, CLIENT_UNSENT_BYTES_MAX);
     let mut socket =

@@ -8,6 +8,7 @@ use crate::net::connections::shares::{Amounts, Resource, Shares};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Instant;
@@ -22,11 +23,24 @@ pub enum Priority {
     Normal,
 }
 
-/// The holdings of all connections of one user. Clients without a login are one user.
+/// The harm of closing a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Activity {
+    Idle,
+    Calls,
+    /// It renews leases, and so may hold a lock.
+    Renewals,
+}
+
+/// The holdings of all connections of one user. Clients with neither a login nor a certificate are one user.
 #[derive(Default)]
 pub(super) struct User {
     name: Bytes,
     held: Amounts,
+    /// The bytes for which its calls wait.
+    wanted: Amounts,
+    /// Whether it has a rate. Its requests may then hold their memory for long.
+    has_rate: AtomicBool,
     turn: tokio::sync::Mutex<()>,
 }
 
@@ -75,11 +89,18 @@ impl Account {
         self.state().user.name == name || self.admit_user(name)
     }
 
+    /// Notes whether the connection's user has a rate.
+    pub fn note_rate(&self, has_rate: bool) {
+        self.state().user.has_rate.store(has_rate, Relaxed);
+    }
+
     #[cold]
     fn admit_user(&self, name: &[u8]) -> bool {
         self.change_user(name);
         let resource = Resource::Connections;
-        let fits = self.fits(resource, 0, Priority::Normal) || self.revoke_from_larger(resource, 0);
+        let fits = self.fits(resource, 0, Priority::Normal)
+            || self.revoke_from_larger(resource, 0)
+            || self.shares.close_idle(Some(name), Some(self));
         if !fits {
             self.change_user(b"");
             self.closing.notify_one();
@@ -115,6 +136,22 @@ impl Account {
         (self.state().user.held[resource as usize].load(Relaxed), self.held(resource))
     }
 
+    /// Returns the harm of ending some of a resource; `None` if nothing of it can be ended any more.
+    pub(super) fn activity(&self, resource: Resource) -> Option<Activity> {
+        let state = self.state();
+        let has = |resource: Resource, last: Priority| {
+            let place = resource as usize;
+            let ranks = (place, Priority::Reserved, 0)..=(place, last, u64::MAX);
+            state.revocable.range(ranks).next().is_some()
+        };
+        let has_calls = [Resource::LastingCalls, Resource::Requests, Resource::Responses];
+        has(resource, Priority::Normal).then(|| match () {
+            () if has(Resource::LastingCalls, Priority::Reserved) => Activity::Renewals,
+            () if has_calls.iter().any(|it| self.held(*it) > 0) => Activity::Calls,
+            () => Activity::Idle,
+        })
+    }
+
     /// Changes a holding, whether the budget has room or not.
     #[inline]
     pub(super) fn change(&self, resource: Resource, before: usize, after: usize) {
@@ -127,7 +164,7 @@ impl Account {
     /// Returns whether the connection may take so many more bytes. More than half of the budget
     /// count as half, so that any item fits some time.
     pub fn fits(&self, resource: Resource, bytes: usize, priority: Priority) -> bool {
-        use Resource::{Events, Requests, Responses, Results};
+        use Resource::{Events, LargeRequests, Requests, Responses, Results};
         let has_minimum = matches!(resource, Requests | Responses | Events | Results);
         if has_minimum && self.held(resource).saturating_add(bytes) <= SHARE_BYTES_MIN {
             return true;
@@ -137,13 +174,41 @@ impl Account {
             return true;
         }
         let (bytes, (user, own)) = (bytes.min(level.size() / 2), self.holdings(resource));
-        let reserves = level.reserve(user + bytes) + level.reserve(own + bytes);
+        // A rate empties a backlog slowly, so its user leaves as much free as it holds.
+        let is_backlog = matches!(resource, Requests | LargeRequests)
+            && self.state().user.has_rate.load(Relaxed);
+        let of_user = if is_backlog { user } else { 0 }.max(level.reserve(user + bytes));
+        let reserves = of_user + level.reserve(own + bytes);
         let part = if priority == Priority::Reserved { RESERVED_CALLS_PART } else { 1 };
         let fits = bytes + reserves / part < level.free;
         if !fits {
             self.shares.note_contention(resource);
         }
         fits
+    }
+
+    /// Returns whether so many more bytes fit, and no smaller user waits for the same budget. That one's
+    /// item may be large, and would never fit if each freed byte were taken at once.
+    pub(super) fn may_take(&self, resource: Resource, bytes: usize) -> bool {
+        let place = resource as usize;
+        let is_smaller_user_waiting = || {
+            let (own, _) = self.holdings(resource);
+            self.shares.holders().users.values().filter_map(Weak::upgrade).any(|user| {
+                let wanted = user.wanted[place].load(Relaxed);
+                wanted > 0 && user.held[place].load(Relaxed) + wanted < own
+            })
+        };
+        self.fits(resource, bytes, Priority::Normal)
+            && (self.held(resource).saturating_add(bytes) <= SHARE_BYTES_MIN
+                || self.shares.level(resource).is_ample_for(bytes)
+                || !is_smaller_user_waiting())
+    }
+
+    /// Notes that a call waits for so many bytes, until the result is dropped.
+    pub(super) fn want(&self, resource: Resource, bytes: usize) -> impl Sized + use<> {
+        let user = Arc::clone(&self.state().user);
+        user.wanted[resource as usize].fetch_add(bytes, Relaxed);
+        Want(user, resource, bytes)
     }
 
     /// Waits until so many bytes fit, for which calls of much larger holders are revoked. Returns
@@ -224,6 +289,14 @@ impl Drop for Account {
     }
 }
 
+struct Want(Arc<User>, Resource, usize);
+
+impl Drop for Want {
+    fn drop(&mut self) {
+        self.0.wanted[self.1 as usize].fetch_sub(self.2, Relaxed);
+    }
+}
+
 struct Registration(Arc<Account>, Rank);
 
 impl Drop for Registration {
@@ -298,6 +371,27 @@ mod tests {
         assert!(other.fits(Resource::Requests, MIB, Priority::Normal));
         let (largest, _) = other.shares.largest(Resource::Requests, None).unwrap();
         assert_eq!(largest.holder.user, "a");
+    }
+
+    #[test]
+    fn user_with_a_rate_leaves_half_of_the_requests_to_others() {
+        let [rated, other] = accounts(["a", "b"]);
+        rated.note_rate(true);
+        assert_eq!(fill([&rated], Resource::Requests), [50]);
+        assert!(fill([&other], Resource::Requests) > [40]);
+    }
+
+    #[test]
+    fn larger_user_takes_no_freed_bytes_while_a_smaller_one_waits() {
+        let (resource, [large, small]) = (Resource::LargeRequests, accounts(["a", "b"]));
+        fill([&large], resource);
+        let want = small.want(resource, 10 * MIB);
+        while !small.may_take(resource, 10 * MIB) {
+            large.change(resource, MIB, 0);
+            assert!(!large.may_take(resource, STEP));
+        }
+        drop(want);
+        assert!(large.may_take(resource, STEP));
     }
 
     #[test]

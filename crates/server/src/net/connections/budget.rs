@@ -140,8 +140,9 @@ impl ConnectionBudget {
 
     /// Waits until so many more bytes fit. Whoever holds less passes first.
     pub async fn until_fits(&self, resource: Resource, bytes: usize) {
-        let mut pause = *SHARE_PAUSES.start();
-        while !self.fits(resource, bytes) {
+        let (mut pause, mut want) = (*SHARE_PAUSES.start(), None);
+        while !self.account.may_take(resource, bytes) {
+            want.get_or_insert_with(|| self.account.want(resource, bytes));
             tokio::time::sleep(pause).await;
             pause = (2 * pause).min(*SHARE_PAUSES.end());
         }

@@ -8,7 +8,7 @@
 use crate::base::fair_queue::Largest;
 use crate::base::limits::{BUDGET_KEPT_PART, FREE_MEMORY_PART};
 use crate::base::logging::warnings::WarnInterval;
-use crate::net::connections::account::{Account, User};
+use crate::net::connections::account::{Account, Activity, User};
 use crate::settings::memory::{MemoryBudgets, mebibytes};
 use bytes::Bytes;
 use std::cmp::Reverse;
@@ -199,7 +199,7 @@ impl Shares {
     }
 
     /// Finds the largest holder of a budget, among all users or among the connections of one.
-    /// Of equal connections it is the oldest.
+    /// Of equal connections it is the least active one, and then the oldest.
     pub fn largest(
         &self,
         resource: Resource,
@@ -212,9 +212,24 @@ impl Shares {
             (Largest { holder: account.holder(), user_amount, client_amount }, account)
         };
         let holding = accounts.into_iter().filter(|it| it.held(resource) > 0).map(rank);
-        holding
-            .filter(|(it, _)| of.is_none_or(|user| it.holder.user == user))
-            .max_by_key(|(it, account)| (it.user_amount, it.client_amount, Reverse(account.id)))
+        holding.filter(|(it, _)| of.is_none_or(|user| it.holder.user == user)).max_by_key(
+            |(it, account)| {
+                let activity = account.activity(resource).map(Reverse);
+                (it.user_amount, it.client_amount, activity, Reverse(account.id))
+            },
+        )
+    }
+
+    /// Closes the oldest idle connection of a user, or of the largest one. Returns false if it has none
+    /// beside the `spared` one.
+    pub fn close_idle(&self, of: Option<&[u8]>, spared: Option<&Account>) -> bool {
+        let resource = Resource::Connections;
+        self.largest(resource, of).is_some_and(|(largest, account)| {
+            !largest.holder.user.is_empty()
+                && spared.is_none_or(|it| it.id != account.id)
+                && account.activity(resource) == Some(Activity::Idle)
+                && account.revoke_some(resource)
+        })
     }
 
     pub(super) fn holders(&self) -> MutexGuard<'_, Holders> {

@@ -173,7 +173,9 @@ fn start_unary<S: Send + Sync + 'static>(
 fn admit_actor(call: &mut Call, caller: &Caller) -> bool {
     let Actor::User { name, .. } = &caller.actor else { return true };
     call.with_record(|record| record.origin.user = name.clone());
-    call.budget.account.identify(name)
+    let is_admitted = call.budget.account.identify(name);
+    call.budget.account.note_rate(is_admitted && caller.rate.is_some());
+    is_admitted
 }
 
 /// Refuses a call before its handler. The audit record of a denial names the request, if that
