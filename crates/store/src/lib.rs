@@ -118,7 +118,7 @@ pub use values::{
     Cache, HasValues, Hold, LocalCopies, PeerValues, Peers, Purpose, ReadError, Scratch, Stub,
     Unreadable, Usage, Value, ValueFile, ValueRef,
 };
-pub use view::{IsWanted, Tally, View};
+pub use view::{IsWanted, LEASE_OVERHEAD, Tally, View};
 
 /// Configures a property test to run `cases` cases, drawn from the seed of the test run.
 #[cfg(test)]

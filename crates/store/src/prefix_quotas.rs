@@ -159,6 +159,11 @@ impl Quotas {
         may_exceed
     }
 
+    /// Returns the place of the innermost quota that covers a key.
+    pub(crate) fn innermost(&self, key: &[u8]) -> Option<usize> {
+        covering(&self.0.as_ref()?.quotas, key).next()
+    }
+
     /// Refuses the change from this usage to another one of the same quotas, if it exceeds one.
     pub(crate) fn check(&self, after: &Quotas) -> Result<(), Refusal> {
         let mut rows = self.iter().zip(after.iter());

@@ -68,7 +68,7 @@ pub(crate) const VERSION_OVERHEAD: u64 = 16;
 const SEPARATE_OVERHEAD: u64 = 16;
 
 /// Bytes of memory that a lease with one key takes in a member: here, and for its expiry.
-const LEASE_OVERHEAD: u64 = 200;
+pub const LEASE_OVERHEAD: u64 = 200;
 
 /// Bytes of memory that an empty store takes: the block that is being filled.
 const EMPTY_STORE_BYTES: u64 = 16 << 10;
@@ -203,6 +203,25 @@ impl View {
     /// Yields all quotas with their usage, ascending by prefix.
     pub fn quotas(&self) -> impl Iterator<Item = (&Quota, Amount)> {
         self.quotas.iter()
+    }
+
+    /// Returns the innermost quota that covers a key, by its place among [`View::quotas`].
+    pub fn quota_of(&self, key: &[u8]) -> Option<usize> {
+        self.quotas.innermost(key)
+    }
+
+    /// Returns for each quota about the part of [`View::history_size`] whose innermost quota it is. Reads
+    /// all changes since the last compaction.
+    pub fn history_by_quota(&self) -> Vec<u64> {
+        let mut sizes = vec![0; self.quotas().count()];
+        let first = self.change(self.address(Revision(self.compacted().max(0) + 1)));
+        for change in std::iter::successors(first, |it| self.change(it.next())) {
+            if let Some(place) = self.quota_of(change.key()) {
+                sizes[place] += change.payload_len() + VERSION_OVERHEAD;
+            }
+        }
+        let live = self.quotas().map(|(_, used)| used.bytes + VERSION_OVERHEAD * used.keys);
+        sizes.into_iter().zip(live).map(|(all, live)| all.saturating_sub(live)).collect()
     }
 
     /// Returns the keys of a lease, in order. Looks at no other key.

@@ -152,3 +152,37 @@ fn rate_that_is_not_reached_keeps_the_backpressure_of_a_connection() {
         assert_eq!(burst.join_all().await, [Code::NotFound; 400]);
     });
 }
+
+#[test]
+fn history_or_leases_of_one_team_stop_only_that_team() {
+    block_on(async {
+        let cluster = teams::start(&["--quota-backend-bytes=500000"]).await;
+        let member = &cluster.members[0];
+        as_root(&cluster, "quota set a/ --bytes 100KiB").await;
+        as_root(&cluster, "user limit a --write-bytes 100KiB --requests 500").await;
+        let (team, other) = (login(member, "a").await, login(member, "b").await);
+        let refusal = loop {
+            if let Err(status) = put(&team, "a/key", 5000).await {
+                break status;
+            }
+        };
+        assert!(refusal.message().contains("history below the prefix \"a/\""), "{refusal}");
+        put(&other, "b/key", 5000).await.unwrap();
+        let revision = other.range(all_keys()).await.unwrap().header.unwrap().revision;
+        as_root(&cluster, &format!("compaction {revision}")).await;
+        until("the team writes again", async || put(&team, "a/key", 1).await.is_ok()).await;
+
+        as_root(&cluster, "user limit a --requests 250").await;
+        let request = pb::LeaseGrantRequest { ttl: 600, id: 0 };
+        let refusal = loop {
+            if let Err(status) = team.typed::<()>("/etcdserverpb.Lease/LeaseGrant", &request).await
+            {
+                break status;
+            }
+        };
+        assert!(refusal.message().contains("the leases of this user"), "{refusal}");
+        member.says("users=\"a\"", 0).await;
+        grant(&other, 1).await;
+        assert_eq!(alarms(&other).await, []);
+    });
+}

@@ -20,10 +20,11 @@ use tonic::Status;
 pub(super) type Answer<M> = fn(&Shared, Outcome, Revision) -> Result<M, Status>;
 
 impl Shared {
-    /// Refuses a command that no state could carry out.
+    /// Refuses a command that no state could carry out, or whose prefix crowds the store.
     pub(super) fn check(&self, command: &Command) -> Result<(), Status> {
         let limits = Limits { txn_ops_max: self.config.txn_ops_max };
-        command.check(&limits).map_err(|refusal| status::refused(&refusal))
+        command.check(&limits).map_err(|refusal| status::refused(&refusal))?;
+        self.crowding.check_puts(command, || self.published.load().view.clone())
     }
 
     /// Refuses a kind of request that the log may not hold until all members are upgraded.

@@ -85,6 +85,7 @@ pub(super) fn start(
         serve_early(&control, control_handle, listeners.early_pages, &files, &service)?;
     control.spawn(crate::node::resources::follow(Arc::clone(&service), inbox.clone()));
     control.spawn(Arc::clone(&service).report_following(inbox.clone()));
+    control.spawn(crate::node::crowding::watch(Arc::clone(&service)));
     let running = Running {
         service,
         outgoing,
@@ -124,6 +125,7 @@ fn new_service(
         passwords: Passwords::default(),
         failed_logins: Default::default(),
         rates: Default::default(),
+        crowding: Default::default(),
         watching: WatchingThreads::new(config.network_threads),
         started: std::time::SystemTime::now(),
         config,

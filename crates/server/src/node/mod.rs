@@ -1,5 +1,6 @@
 //! A running replica: its threads, its peers, and the state that it shares with the API.
 
+pub mod crowding;
 pub mod exit;
 pub mod following;
 pub mod health;

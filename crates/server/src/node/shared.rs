@@ -8,6 +8,7 @@ use crate::net::connections::account::Priority;
 use crate::net::connections::budget::{ConnectionBudget, SharedResources};
 use crate::net::connections::charge::Charge;
 use crate::net::connections::shares::Resource;
+use crate::node::crowding::Crowding;
 use crate::node::following::Continuity;
 use crate::node::lease_ids::LeaseIds;
 use crate::node::peers::releases::Releases;
@@ -79,6 +80,8 @@ pub struct Shared {
     pub failed_logins: LinesPerSecond,
     /// The spent rates of users.
     pub rates: RateLimits,
+    /// The teams that may add no more history or leases.
+    pub crowding: Crowding,
     /// Ids of leases whose clients choose none.
     pub lease_ids: LeaseIds,
     /// The published state's contact with a leader, for calls that wait until it changes.
