@@ -31,6 +31,7 @@ pub(crate) const OFF: &str =
 pub fn backup_status(global: &Global) -> ExitCode {
     let shown = crate::in_session(global, async |session| {
         let is_json = is_json(session.format)?;
+        crate::observers::require_one_cluster(session, &session.endpoints).await?;
         let (leader, mut status, coverage) = settled_status(session).await?;
         if status.state() == State::Running {
             status.error =

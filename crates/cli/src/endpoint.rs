@@ -61,7 +61,7 @@ async fn health(session: &Session, endpoints: &[String]) -> Result<(), Failure> 
     session.print(Answer::Health(&list).render(session.style())?)?;
     let unhealthy: Vec<&Health> = list.iter().filter(|health| !health.error.is_empty()).collect();
     if unhealthy.is_empty() {
-        return Ok(());
+        return crate::observers::require_one_cluster(session, endpoints).await;
     }
     if session.format == Format::Simple {
         for health in unhealthy {

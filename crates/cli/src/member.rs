@@ -24,7 +24,9 @@ pub(crate) async fn run(session: &Session, command: MemberCommand) -> Result<(),
         }
         MemberCommand::Status => return member_status::show(session).await,
         MemberCommand::Wait { member } => return member_gates::wait(session, &member).await,
-        MemberCommand::CanStop { member } => return member_gates::can_stop(session, &member).await,
+        MemberCommand::CanStop { member, reserve } => {
+            return member_gates::can_stop(session, &member, reserve).await;
+        }
         MemberCommand::Add { name, peer_urls, learner } => {
             return add(session, &name, peer_urls, learner).await;
         }

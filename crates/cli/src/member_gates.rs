@@ -9,7 +9,7 @@ use raft_kv_client::{Code, Error};
 
 use crate::failure::Failure;
 use crate::member_status::{Row, has_caught_up, problem_of};
-use crate::observers::{Observers, has_quorum, sees_all};
+use crate::observers::{Observers, has_quorum, require_one_cluster, sees_all};
 use crate::session::Session;
 use crate::stdio::print_error;
 
@@ -19,14 +19,20 @@ const ABSENCE_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// Succeeds if the other members can elect a leader and commit without this one.
-pub(crate) async fn can_stop(session: &Session, name: &str) -> Result<(), Failure> {
+pub(crate) async fn can_stop(session: &Session, name: &str, reserves: bool) -> Result<(), Failure> {
     let suffices = |report: &HealthReport| named(report, name).is_ok_and(|it| it.can_stop);
-    let Some(report) = Observers::new(session)?.ask(true, suffices).await?.1 else {
+    let (client, Some(mut report)) = Observers::new(session).await?.ask(true, suffices).await?
+    else {
         return Err(Failure::error(
             "no endpoint reports the cluster's health; upgrade the members, and until then use \
              `raft-kv member wait` for each of the others",
         ));
     };
+    if reserves && suffices(&report) {
+        let id = named(&report, name)?.id;
+        report = client.reserve_stop(id).await?;
+        check_reservation(&report, id)?;
+    }
     if named(&report, name)?.can_stop {
         return session.print(format!("{name} can be stopped; the others keep a quorum\n"));
     }
@@ -41,6 +47,21 @@ pub(crate) async fn can_stop(session: &Session, name: &str) -> Result<(), Failur
     )))
 }
 
+/// Fails unless the stop of a member is reserved, or is refused for another reason.
+fn check_reservation(report: &HealthReport, id: u64) -> Result<(), Failure> {
+    let member = |id| report.members.iter().find(|it| it.id == id);
+    let why = match member(report.reserved) {
+        _ if report.reserved == id || !member(id).is_some_and(|it| it.can_stop) => return Ok(()),
+        Some(other) => format!("another caller is stopping {}", other.name),
+        None => format!(
+            "not all members have confirmed it, or one runs an older release: {}",
+            report.summary
+        ),
+    };
+    Err(Failure::error(format!("the stop cannot be reserved, because {why}"))
+        .with_hint("Retry later."))
+}
+
 /// Finds a member by id or name. An id comes before a name that looks like it.
 fn named<'a>(report: &'a HealthReport, given: &str) -> Result<&'a MemberHealth, Failure> {
     let id = crate::member::resolve(given, report.members.iter().map(|it| (it.id, &*it.name)))?;
@@ -50,7 +71,7 @@ fn named<'a>(report: &'a HealthReport, given: &str) -> Result<&'a MemberHealth, 
 
 /// Prints the progress of a member whenever it changes, until the member has caught up and is healthy.
 pub(crate) async fn wait(session: &Session, name: &str) -> Result<(), Failure> {
-    let observers = Observers::new(session)?;
+    let observers = Observers::new(session).await?;
     let (mut printed, mut heard, mut was_gone) = (String::new(), Instant::now(), false);
     while heard.elapsed() < ABSENCE_TIMEOUT {
         let (line, is_done) = match look(&observers, name, &mut was_gone).await {
@@ -77,7 +98,8 @@ pub(crate) async fn wait(session: &Session, name: &str) -> Result<(), Failure> {
             session.print(format!("{printed}\n"))?;
         }
         if is_done {
-            return Ok(());
+            // An endpoint may have been down at the beginning.
+            return require_one_cluster(session, &session.endpoints).await;
         }
     }
     Err(Failure::error(format!(

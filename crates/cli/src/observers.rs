@@ -4,10 +4,16 @@
 
 use proto::members::HealthReport;
 use raft_kv_client::{Client, Code, Error};
+use std::collections::BTreeMap;
+use std::time::Duration;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use crate::failure::Failure;
 use crate::session::Session;
+
+/// The time for which a command waits for the cluster id of an endpoint, which may be down.
+const IDENTITY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A client of each endpoint.
 pub(crate) struct Observers(Vec<Client>);
@@ -16,7 +22,9 @@ pub(crate) struct Observers(Vec<Client>);
 pub(crate) type View = (Client, Option<HealthReport>);
 
 impl Observers {
-    pub(crate) fn new(session: &Session) -> Result<Observers, Failure> {
+    /// Fails if the endpoints belong to different clusters.
+    pub(crate) async fn new(session: &Session) -> Result<Observers, Failure> {
+        require_one_cluster(session, &session.endpoints).await?;
         let clients = session.endpoints.iter().map(|endpoint| session.client_of(endpoint));
         Ok(Observers(clients.collect::<Result<_, _>>()?))
     }
@@ -51,6 +59,30 @@ impl Observers {
         };
         results.into_iter().max_by_key(rank).expect("there is an endpoint")
     }
+}
+
+/// Fails if the endpoints that respond soon belong to different clusters. One of them could otherwise
+/// vouch for the health of the other.
+pub(crate) async fn require_one_cluster(
+    session: &Session,
+    endpoints: &[String],
+) -> Result<(), Failure> {
+    let mut calls = JoinSet::new();
+    for endpoint in endpoints.iter().filter(|_| endpoints.len() > 1) {
+        let (client, endpoint) = (session.client_of(endpoint)?, endpoint.clone());
+        calls.spawn(async move {
+            let list = timeout(IDENTITY_TIMEOUT, client.member_list(false)).await.ok()?.ok()?;
+            Some((list.header?.cluster_id, endpoint))
+        });
+    }
+    let clusters = BTreeMap::from_iter(calls.join_all().await.into_iter().flatten());
+    if clusters.len() <= 1 {
+        return Ok(());
+    }
+    let found =
+        Vec::from_iter(clusters.iter().map(|(id, endpoint)| format!("{id:x} at {endpoint}")));
+    Err(Failure::error(format!("the endpoints belong to different clusters: {}", found.join(", ")))
+        .with_hint("Name only one. Members that were restored need the same --initial-cluster."))
 }
 
 /// Returns the report of a client's endpoint; `None` from etcd or an older release.

@@ -89,6 +89,14 @@ impl Client {
         self.endpoints.call(Repeat::Safe, "/raftkv.members.v1.ClusterHealth/Report", request).await
     }
 
+    /// Does the same with a test entry, and reserves the stop of a member. That has succeeded if the
+    /// report's `reserved` is this id, and the member `can_stop`.
+    pub async fn reserve_stop(&self, member_id: u64) -> Result<HealthReport, Error> {
+        let mut request = HealthRequest::default();
+        (request.verify, request.reserves) = (true, member_id);
+        self.endpoints.call(Repeat::Safe, "/raftkv.members.v1.ClusterHealth/Report", request).await
+    }
+
     /// Transfers leadership to a voter. The request must reach the leader, so use a client that has
     /// only the leader's endpoint.
     pub async fn move_leader(&self, target_id: u64) -> Result<pb::MoveLeaderResponse, Error> {

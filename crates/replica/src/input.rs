@@ -87,6 +87,8 @@ pub enum Input {
     },
     /// This member's part in following another cluster has changed.
     Following(crate::FollowingVitals),
+    /// The facts that the driver supplies for the vitals have changed.
+    Declared(crate::Declared),
     /// The files of checkpoints have changed.
     Checkpoints(CheckpointEvent),
     /// Something on this member's disk is damaged, as this line says. It is rewritten from memory,

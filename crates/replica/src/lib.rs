@@ -102,10 +102,11 @@ pub use disk::storage::{OpenedLog, Restored, Started, Storage, StorageError};
 pub use event_loop::{
     EventLoop, NodeEvent, Ports, SWEEP_TURN_MAX, TURN_EVENTS_MAX, TURN_MAX, Watched,
 };
+pub use health::agreement::Retention;
 pub use health::cluster::{ClusterHealth, MemberHealth, Observations};
 pub use health::impairment::{Impairment, Impairments};
 pub use health::member::Ailment;
-pub use health::vitals::{FollowingVitals, Vitals};
+pub use health::vitals::{Declared, FollowingVitals, Reservation, Vitals};
 pub use input::Input;
 pub use leases::{
     LeaseAge, LeaseAges, LeaseAgesRequest, Relay, Remembers, Renew, RenewalId, Renewed,

@@ -342,6 +342,7 @@ impl Replica {
             Input::DiskSpace(space) => self.on_disk_space(space),
             Input::DiskProbed(took) => self.health.disk_speed.note(took),
             Input::Following(vitals) => self.health.following = vitals,
+            Input::Declared(declared) => self.health.declared = declared,
             Input::Stopping => self.on_stopping(outbox),
             Input::Checkpoints(event) => self.on_checkpoint_event(event, outbox),
             Input::Damaged(what) => self.checkpoints.on_damage(&self.context, what),
@@ -442,7 +443,7 @@ impl Replica {
                 self.on_readiness_request(from, request, outbox)
             }
             PeerMessage::Readiness(readiness) => self.on_readiness(from, readiness),
-            PeerMessage::Vitals(vitals) => self.health.on_vitals(from, vitals, self.context.now),
+            PeerMessage::Vitals(vitals) => self.on_vitals(from, vitals),
             PeerMessage::StateDigest(digest) => {
                 self.skip_unreadable((from, digest.checkpoint), outbox);
                 self.checkpoints.on_digest(&self.context, from, digest, outbox)

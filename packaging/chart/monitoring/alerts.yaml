@@ -284,6 +284,15 @@ groups:
           summary: '{{ $labels.instance }} of {{ $labels.job }} lacks {{ $value }} values that no peer has supplied.'
           runbook: docs/monitoring.md#alerts
 
+      # The delay lets a rolling restart change a flag.
+      - alert: RaftKvMembersDisagree
+        expr: raftkv_impairment{job=~".*raft-kv.*", impairment=~".*_differs"} > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} of {{ $labels.job }} has the impairment {{ $labels.impairment }}.'
+          runbook: docs/monitoring.md#alerts
+
       - alert: RaftKvCheckpointsFailing
         expr: increase(raftkv_checkpoint_failures_total{job=~".*raft-kv.*"}[15m]) > 0
         for: 1m

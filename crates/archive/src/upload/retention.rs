@@ -57,7 +57,11 @@ impl<M: Member> Uploader<'_, M> {
         // Each removal reads a base. But a full archive may need nothing else.
         let is_due = ages.expired_at.is_none_or(|at| at.elapsed() >= interval / 2)
             || !self.reporter.status().errors.is_empty();
-        let Some(retention) = self.schedule.retention.filter(|_| is_due) else { return Ok(false) };
+        let longest = self.member.state().health.retention;
+        let retention = self.schedule.retention.filter(|_| is_due && longest.seconds < u64::MAX);
+        let Some(retention) = retention else { return Ok(false) };
+        let retention = retention.max(Duration::from_secs(longest.seconds.min(u32::MAX.into())));
+        let bases_min = self.schedule.bases_min.max(longest.bases_min as usize);
         let mut listed = self
             .history
             .list_with::<BaseName>(Index(0), |it| it.last_modified.timestamp().max(0) as u64)
@@ -70,7 +74,7 @@ impl<M: Member> Uploader<'_, M> {
         let retained = now.saturating_sub(retention).as_secs() + 1..=(now + retention).as_secs();
         let older = (bases.iter().take_while(|base| !retained.contains(&base.second)).count())
             .min(ages.count_older(&listed, retention, (2 * interval).max(retention / 8)))
-            .min((bases.len() + 1).saturating_sub(self.schedule.bases_min));
+            .min((bases.len() + 1).saturating_sub(bases_min));
         for nth in (1..older).rev() {
             if self.is_intact(bases[nth]).await? {
                 confirm_leadership(self.member).await;

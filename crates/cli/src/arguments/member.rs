@@ -23,6 +23,9 @@ pub enum MemberCommand {
     CanStop {
         /// Member ID in hexadecimal, or member name
         member: String,
+        /// Refuse other callers with this flag until the member has stopped, or for a minute
+        #[arg(long)]
+        reserve: bool,
     },
     /// Add a member before starting it; `raft-kv server --join` does both in one step
     #[command(mut_args(with_go_syntax))]

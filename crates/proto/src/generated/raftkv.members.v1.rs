@@ -7,6 +7,11 @@ pub struct HealthRequest {
     /// some seconds.
     #[prost(bool, tag = "1")]
     pub verify: bool,
+    /// With `verify`: the id of a member that the caller will stop. No other
+    /// request then gets a reservation until that member has stopped, or for a
+    /// minute. Needs the role `root`.
+    #[prost(uint64, tag = "2")]
+    pub reserves: u64,
 }
 #[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -27,6 +32,10 @@ pub struct HealthReport {
     /// Ascending by id, without members that are gone.
     #[prost(message, repeated, tag = "5")]
     pub members: ::prost::alloc::vec::Vec<MemberHealth>,
+    /// In the response to a request with `reserves`: the member whose stop is
+    /// reserved. It is 0 if none is, and another one if that came first.
+    #[prost(uint64, tag = "6")]
+    pub reserved: u64,
 }
 #[non_exhaustive]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+mod agreement;
 mod audit;
 mod auth;
 mod backup;

@@ -16,6 +16,8 @@ pub struct Observations {
     pub peers: BTreeMap<NodeId, Option<Vitals>>,
     /// The members that consensus counts now.
     pub membership: Membership,
+    /// The longest retention of any member's backup, which is the one that applies.
+    pub retention: crate::Retention,
 }
 
 impl Observations {

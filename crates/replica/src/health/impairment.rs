@@ -12,6 +12,14 @@ pub enum Impairment {
     ValuesLost = 2,
     /// The member cannot decide its next entry, and needs a peer's checkpoint.
     EntryBlocked = 3,
+    /// The member's clock differs from those of most peers.
+    ClockDiffers = 4,
+    /// Another member keeps the backup for longer.
+    RetentionDiffers = 5,
+    /// Most peers have other flags for automatic compaction.
+    CompactionDiffers = 6,
+    /// The member's `--join` leads to another cluster.
+    JoinDiffers = 7,
 }
 
 /// A set of impairments.
@@ -20,11 +28,15 @@ pub struct Impairments(pub(super) u32);
 
 impl Impairment {
     /// All impairments.
-    pub const ALL: [Impairment; 4] = [
+    pub const ALL: [Impairment; 8] = [
         Impairment::DiskSlow,
         Impairment::CheckpointsFail,
         Impairment::ValuesLost,
         Impairment::EntryBlocked,
+        Impairment::ClockDiffers,
+        Impairment::RetentionDiffers,
+        Impairment::CompactionDiffers,
+        Impairment::JoinDiffers,
     ];
 }
 

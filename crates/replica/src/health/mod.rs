@@ -1,6 +1,7 @@
 //! Health: each member judges itself, sends the result to its peers as [`vitals::Vitals`], and
 //! judges the cluster from theirs. Every probe, command and metric reports these two verdicts.
 
+pub(crate) mod agreement;
 pub(crate) mod cluster;
 pub(crate) mod disk_speed;
 pub(crate) mod impairment;

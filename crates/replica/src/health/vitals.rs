@@ -1,5 +1,6 @@
 //! The report that each member sends to all of its peers several times a second.
 
+use super::agreement::Retention;
 use super::impairment::Impairments;
 use super::member::Ailment;
 use raft::{Index, NodeId};
@@ -23,6 +24,32 @@ pub struct Vitals {
     pub following: FollowingVitals,
     /// The peers whose vitals the member receives, with the last `reached` of each.
     pub heard: BTreeMap<NodeId, Index>,
+    /// The facts that the member's driver has supplied.
+    pub declared: Declared,
+    /// In a message, the second of Unix time that begins next at the member. Otherwise 0.
+    pub second: u64,
+}
+
+/// The facts about a member that only its driver knows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Declared {
+    /// The retention of its backup.
+    pub retention: Retention,
+    /// A hash of its flags for automatic compaction; 0 if it is unknown.
+    pub compaction: u64,
+    /// The stop that it is about to allow, or has allowed.
+    pub reservation: Option<Reservation>,
+    /// Whether its `--join` leads to another cluster.
+    pub is_split: bool,
+}
+
+/// The claim to be the only member that is being stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reservation {
+    /// The member that is to stop.
+    pub member: NodeId,
+    /// False while the claim is compared with those at other members.
+    pub is_granted: bool,
 }
 
 /// The faults of a member whose cluster follows another. They are no ailments, because the member still
@@ -43,11 +70,12 @@ impl Vitals {
 
     /// Returns an upper bound of the encoded length.
     pub(crate) fn bytes(&self) -> usize {
-        20 * self.heard.len() + 64
+        20 * self.heard.len() + 128
     }
 
     pub(crate) fn encode(self) -> pb::Vitals {
         let (heard, heard_reached) = self.heard.iter().map(|(id, index)| (id.0, index.0)).unzip();
+        let Declared { retention, compaction, reservation, is_split } = self.declared;
         pb::Vitals {
             ailment: self.ailment.map_or(0, |ailment| ailment as u32),
             impairments: self.impairments.0,
@@ -58,11 +86,22 @@ impl Vitals {
             lacks_source: self.following.lacks_source,
             heard,
             heard_reached,
+            second: self.second,
+            retention_seconds: retention.seconds,
+            bases_min: retention.bases_min,
+            compaction,
+            reserved: reservation.map_or(0, |it| it.member.0),
+            is_reservation_granted: reservation.is_some_and(|it| it.is_granted),
+            is_split,
         }
     }
 
     pub(crate) fn decode(vitals: pb::Vitals) -> Vitals {
-        let pb::Vitals { refuses_clients, lacks_source, .. } = vitals;
+        let pb::Vitals { refuses_clients, lacks_source, compaction, is_split, .. } = vitals;
+        let retention =
+            Retention { seconds: vitals.retention_seconds, bases_min: vitals.bases_min };
+        let (member, is_granted) = (NodeId(vitals.reserved), vitals.is_reservation_granted);
+        let reservation = (member.0 != 0).then_some(Reservation { member, is_granted });
         let known = Ailment::OWN.into_iter().find(|ailment| *ailment as u32 == vitals.ailment);
         let heard = vitals.heard.into_iter().zip(vitals.heard_reached).take(crate::MEMBERS_MAX * 2);
         Vitals {
@@ -73,6 +112,8 @@ impl Vitals {
             priority: vitals.priority,
             following: FollowingVitals { refuses_clients, lacks_source },
             heard: heard.map(|(id, index)| (NodeId(id), Index(index))).collect(),
+            declared: Declared { retention, compaction, reservation, is_split },
+            second: vitals.second,
         }
     }
 }

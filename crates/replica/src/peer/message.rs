@@ -490,6 +490,13 @@ mod tests {
                 reached: Index(7),
                 priority: 100,
                 heard: [(to, Index(6))].into(),
+                declared: crate::Declared {
+                    retention: crate::Retention { seconds: 8, bases_min: 9 },
+                    compaction: 10,
+                    reservation: Some(crate::Reservation { member: to, is_granted: true }),
+                    is_split: true,
+                },
+                second: 11,
             }),
         ];
         for message in raft.chain(others).chain(of_leases(2)) {

@@ -2,6 +2,7 @@
 
 use super::Replica;
 use crate::health::Times;
+use crate::health::agreement::Agreement;
 use crate::health::cluster::{ClusterHealth, Observations, judge_cluster};
 use crate::health::disk_speed::DiskSpeed;
 use crate::health::impairment::{Impairment, Impairments};
@@ -9,7 +10,7 @@ use crate::health::lag::Lag;
 use crate::health::member::{Ailment, Symptoms, judge_member};
 use crate::health::pacing::Pacing;
 use crate::health::priority::Priorities;
-use crate::health::vitals::{FollowingVitals, Vitals};
+use crate::health::vitals::{Declared, FollowingVitals, Vitals};
 use crate::outbox::Outbox;
 use crate::peer::message::PeerMessage;
 use crate::read_state::LeaderContact;
@@ -28,6 +29,8 @@ pub(super) struct Health {
     times: Times,
     priority: u32,
     pub(super) following: FollowingVitals,
+    pub(super) declared: Declared,
+    agreement: Agreement,
     pub(super) is_stopping: bool,
     pub(super) lag: Lag,
     pub(super) pacing: Pacing,
@@ -59,6 +62,8 @@ impl Health {
             times,
             priority,
             following: FollowingVitals::default(),
+            declared: Declared::default(),
+            agreement: Agreement::default(),
             is_stopping: false,
             lag: Lag::default(),
             pacing: Pacing::default(),
@@ -89,8 +94,9 @@ impl Health {
         self.disk_heard_at = now;
     }
 
-    pub(super) fn on_vitals(&mut self, from: NodeId, vitals: Vitals, now: u64) {
-        self.peers.insert(from, (now, vitals));
+    /// Converts a second of this member's clock to that of the majority.
+    pub(super) fn agreed_second(&self, second: u64, now: u64) -> u64 {
+        self.agreement.correct(second, now, self.times)
     }
 
     /// Discards a peer's vitals, because its process may have ended.
@@ -132,6 +138,12 @@ impl Health {
 }
 
 impl Replica {
+    pub(super) fn on_vitals(&mut self, from: NodeId, mut vitals: Vitals) {
+        let seconds = [std::mem::take(&mut vitals.second), self.time_records.next_second];
+        self.health.agreement.note(from, vitals.declared, seconds, self.context.now);
+        self.health.peers.insert(from, (self.context.now, vitals));
+    }
+
     pub(super) fn on_stopping(&mut self, outbox: &mut Outbox) {
         self.health.is_stopping = true;
         self.observe(outbox);
@@ -170,6 +182,10 @@ impl Replica {
             self.health.committing = (status.commit, now);
         }
         self.health.peers.retain(|_, (at, _)| now - *at <= times.timeout);
+        let mut agreement = std::mem::take(&mut self.health.agreement);
+        let is_member = |id| !self.known_members().removed.contains(&id);
+        agreement.retain(is_member, |id| self.health.peers.contains_key(&id));
+        self.health.agreement = agreement;
         self.observe(outbox);
         let peers = self.health.peers.iter().filter(|_| leads);
         let behind = peers.filter(|(_, (_, vitals))| vitals.ailment == Some(Ailment::Behind));
@@ -234,6 +250,7 @@ impl Replica {
         let peers = &self.health.peers;
         let has_news = (ailment, lacks_quorum) != (seen.own.ailment, seen.own.lacks_quorum)
             || self.health.following != seen.own.following
+            || self.health.declared != seen.own.declared
             || !peers.keys().eq(seen.own.heard.keys());
         let is_due = has_news || self.health.send_at <= now;
         let was_seen = |(id, (_, vitals)): (&NodeId, &(u64, Vitals))| {
@@ -244,25 +261,43 @@ impl Replica {
         }
         let heard = peers.iter().map(|(id, (_, vitals))| (*id, vitals.reached)).collect();
         let (reached, priority) = (self.reached(), self.health.priority);
-        let following = self.health.following;
+        let (following, declared) = (self.health.following, self.health.declared);
         let impairments = Impairments::of(|impairment| self.has(impairment));
-        let own =
-            Vitals { ailment, impairments, lacks_quorum, reached, priority, following, heard };
+        let own = Vitals {
+            ailment,
+            impairments,
+            lacks_quorum,
+            reached,
+            priority,
+            following,
+            heard,
+            declared,
+            second: 0,
+        };
         let reported = peers.iter().map(|(id, (_, vitals))| (*id, Some(vitals.clone())));
         let peers = self.older_peers().map(|id| (id, None)).chain(reported).collect();
         if is_due {
             self.health.send_at = now + self.health.times.interval;
             let receivers = self.context.supported_levels.supporting(FeatureLevel::VITALS);
-            outbox.peers.extend(receivers.map(|peer| (peer, PeerMessage::Vitals(own.clone()))));
+            let sent = || Vitals { second: self.time_records.next_second, ..own.clone() };
+            outbox.peers.extend(receivers.map(|peer| (peer, PeerMessage::Vitals(sent()))));
         }
-        let seen = Observations { own, peers, membership: self.membership().clone() };
+        let retention = self.health.agreement.retention(declared.retention);
+        let seen = Observations { own, peers, membership: self.membership().clone(), retention };
         if seen != *self.health.seen {
             (self.health.seen, self.published) = (Arc::new(seen), None);
         }
     }
 
     fn has(&self, impairment: Impairment) -> bool {
+        let Health { agreement, declared: own, times, .. } = &self.health;
         match impairment {
+            Impairment::ClockDiffers => agreement.is_clock_different(self.context.now, *times),
+            Impairment::RetentionDiffers => {
+                own.retention.seconds > 0 && agreement.retention(own.retention) != own.retention
+            }
+            Impairment::CompactionDiffers => agreement.is_compaction_different(own.compaction),
+            Impairment::JoinDiffers => own.is_split,
             Impairment::DiskSlow => self.health.disk_speed.is_slow(),
             Impairment::CheckpointsFail => self.checkpoints.failure.is_some(),
             Impairment::ValuesLost => self.context.state.store().as_view().cache().has_lost(),

@@ -6,7 +6,7 @@ use crate::space::disk::DiskLevel;
 use crate::state::entry::Proposal;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::kind::RequestKind;
-use raft::Index;
+use raft::{Index, Term};
 use wire::log::TimeRecord;
 
 /// The part of time records that is not replicated.
@@ -15,7 +15,9 @@ pub(super) struct TimeRecords {
     /// The last entry that needs no further record from this member.
     covered: Index,
     /// The second of Unix time that begins next; 0 if it is unknown.
-    next_second: u64,
+    pub(super) next_second: u64,
+    /// A record that could not be proposed, as during a transfer of leadership, and its term.
+    refused: Option<(Term, TimeRecord)>,
     /// See [`crate::ReadState::dated`].
     pub(super) dated: TimeRecord,
 }
@@ -31,7 +33,8 @@ impl Replica {
     pub(super) fn date_applied(&mut self) {
         let (applied, records) = (self.context.state.applied(), &mut self.time_records);
         if applied.index.0 > records.dated.index && self.context.leads(applied.term) {
-            let (second, revision) = (records.next_second, self.context.state.revision().0);
+            let second = self.health.agreed_second(records.next_second, self.context.now);
+            let revision = self.context.state.revision().0;
             records.dated = TimeRecord { second, revision, index: applied.index.0, archived: 0 };
         }
     }
@@ -51,13 +54,20 @@ impl Replica {
             return;
         }
         let record = TimeRecord {
-            second,
+            second: self.health.agreed_second(second, context.now),
             revision: context.state.revision().0,
             index: applied.index.0,
             archived: archived.0,
         };
+        // The writes of a refused record keep its second.
+        let refused = records.refused.take().filter(|(term, _)| *term == applied.term);
+        let record = refused.map_or(record, |(_, it)| it);
         let entry = Proposal::new(RequestKind::TimeRecord, &record);
-        if context.node.propose(vec![entry.encode(context.proposals.next_origin())]).is_ok() {
+        if context.node.propose(vec![entry.encode(context.proposals.next_origin())]).is_err() {
+            records.refused = Some((applied.term, record));
+        } else if record.index < applied.index.0 {
+            self.record_time(second);
+        } else {
             // A record does not call for another one, or an idle cluster would write forever.
             let last = context.node.status().last.index;
             records.covered = if last == applied.index.next() { last } else { applied.index };

@@ -1,5 +1,6 @@
 //! The service `raftkv.members.v1.ClusterHealth`.
 
+use super::access::authorize;
 use super::row::{Rpc, Rule};
 use crate::base::limits::{VERIFY_POLL_INTERVAL, VERIFY_TIMEOUT};
 use crate::node::health::{describe, summary, tolerated_failures};
@@ -7,7 +8,7 @@ use crate::node::shared::Shared;
 use crate::node::threads::pending_requests;
 use proto::members::{HealthReport, HealthRequest, MemberHealth};
 use raft::{Index, NodeId};
-use replica::{Ailment, Input, ReadState, Reply};
+use replica::{Action, Actor, Ailment, Input, ReadState, Reply};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
@@ -16,19 +17,34 @@ use wire::log::MemberChange;
 use wire::log::member_change::Change;
 
 /// The RPCs of `raftkv.members.v1.ClusterHealth`.
-pub(super) const RPCS: &[Rpc] =
-    &[Rpc::unary("Report", Rule::User, &["raftkv/members/health"], |service, _, message, call| {
-        call.answer_in_task(message, |request| Arc::clone(service).health_report(request));
-    })];
+pub(super) const RPCS: &[Rpc] = &[Rpc::unary(
+    "Report",
+    Rule::User,
+    &["raftkv/members/health"],
+    |service, caller, message, call| {
+        let actor = caller.actor.clone();
+        call.answer_in_task(message, |request| Arc::clone(service).health_report(actor, request));
+    },
+)];
 
 impl Shared {
     async fn health_report(
         self: Arc<Self>,
+        actor: Actor,
         request: HealthRequest,
     ) -> Result<HealthReport, Status> {
-        let since = if request.verify { self.test_cluster(None).await } else { Index(0) };
+        let (since, reserved) = match (request.verify, request.reserves) {
+            (false, _) => (Index(0), None),
+            (true, 0) => (self.test_cluster(None).await, None),
+            (true, member) => {
+                authorize(&self.published.load(), &actor, Action::Administer)?;
+                Arc::clone(&self).reserve(NodeId(member)).await
+            }
+        };
         let state = self.published.load();
-        Ok(report(&state, since, self.needs_source(&state)))
+        let mut report = report(&state, since, self.needs_source(&state));
+        report.reserved = reserved.map_or(0, |member| member.0);
+        Ok(report)
     }
 
     /// Returns whether the voters after a change seem to be a working quorum, but fail a test entry.
@@ -54,7 +70,7 @@ impl Shared {
     /// Commits a test entry, and waits until the members have reported it to each other. Returns an
     /// index that is not below the entry's, or one that no member reaches if it was not committed.
     /// It does not wait for a member that is `leaving`.
-    async fn test_cluster(&self, leaving: Option<NodeId>) -> Index {
+    pub(super) async fn test_cluster(&self, leaving: Option<NodeId>) -> Index {
         // The last space of a full disk is kept for elections.
         if self.ailment() == Some(Ailment::DiskFull) {
             return Index(u64::MAX);

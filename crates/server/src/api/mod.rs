@@ -31,6 +31,7 @@ mod piecewise;
 mod range_pages;
 mod reads;
 mod relay;
+mod reservation;
 mod router;
 mod row;
 mod sharing;

@@ -379,6 +379,8 @@ pub const HEALTH_POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub const HEALTH_LOG_POLLS: u32 = 3;
 /// Maximum time for all members to confirm a test entry. It is below the clients' usual timeout.
 pub const VERIFY_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time for which the stop of a member stays reserved, unless it stops before.
+pub const RESERVATION_TIME: Duration = Duration::from_secs(60);
 /// Interval at which their confirmations are checked.
 pub const VERIFY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A disk without writes is probed at this interval, so that a stall shows in an idle cluster too.

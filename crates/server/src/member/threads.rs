@@ -28,6 +28,7 @@ use crate::node::threads::node::{self, NodePorts};
 use crate::node::threads::pending_requests::{self, PendingHandle, ReplyRouter};
 use crate::node::threads::watching::WatchingThreads;
 use crate::node::threads::{disk, following, scrubbing, values};
+use crate::node::{crowding, declared};
 use crate::rpc::auth::{Identifier, Passwords};
 use crate::rpc::call::CallRecorder;
 use crate::settings::Config;
@@ -85,7 +86,9 @@ pub(super) fn start(
         serve_early(&control, control_handle, listeners.early_pages, &files, &service)?;
     control.spawn(crate::node::resources::follow(Arc::clone(&service), inbox.clone()));
     control.spawn(Arc::clone(&service).report_following(inbox.clone()));
-    control.spawn(crate::node::crowding::watch(Arc::clone(&service)));
+    control.spawn(crowding::watch(Arc::clone(&service)));
+    control.spawn(declared::forward(Arc::clone(&service), inbox.clone()));
+    control.spawn(declared::watch_join(Arc::clone(&service)));
     let running = Running {
         service,
         outgoing,
@@ -125,6 +128,7 @@ fn new_service(
         passwords: Passwords::default(),
         failed_logins: Default::default(),
         rates: Default::default(),
+        declared: watch::Sender::new(declared::of_config(&config)),
         crowding: Default::default(),
         watching: WatchingThreads::new(config.network_threads),
         started: std::time::SystemTime::now(),

@@ -64,6 +64,15 @@ pub fn describe_impairment(impairment: Impairment) -> Description {
         Impairment::CheckpointsFail => ("checkpoints_fail", "it cannot write a checkpoint"),
         Impairment::ValuesLost => ("values_lost", "it has values that it cannot read"),
         Impairment::EntryBlocked => ("entry_blocked", "it cannot apply its next entry"),
+        Impairment::ClockDiffers => ("clock_differs", "its clock differs from the others'"),
+        Impairment::RetentionDiffers => (
+            "retention_differs",
+            "its --backup-retention or --backup-keep is lower than another member's, which applies",
+        ),
+        Impairment::CompactionDiffers => {
+            ("compaction_differs", "its --auto-compaction-* flags differ from the others'")
+        }
+        Impairment::JoinDiffers => ("join_differs", "its --join leads to another cluster"),
     };
     Description { name, cause, advice: "" }
 }

@@ -1,6 +1,7 @@
 //! A running replica: its threads, its peers, and the state that it shares with the API.
 
 pub mod crowding;
+pub mod declared;
 pub mod exit;
 pub mod following;
 pub mod health;

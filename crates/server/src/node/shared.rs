@@ -80,6 +80,8 @@ pub struct Shared {
     pub failed_logins: LinesPerSecond,
     /// The spent rates of users.
     pub rates: RateLimits,
+    /// This member's part of its vitals.
+    pub declared: watch::Sender<replica::Declared>,
     /// The teams that may add no more history or leases.
     pub crowding: Crowding,
     /// Ids of leases whose clients choose none.

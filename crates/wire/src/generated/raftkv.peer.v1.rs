@@ -268,6 +268,26 @@ pub struct Vitals {
     /// Bit n is set if the sender has the impairment with the number n.
     #[prost(uint32, tag = "9")]
     pub impairments: u32,
+    /// The second of Unix time that begins next at the sender; 0 if it is unknown.
+    #[prost(uint64, tag = "10")]
+    pub second: u64,
+    /// Its --backup-retention, which is the highest number if that keeps all, and
+    /// its --backup-keep. Both are 0 without a backup.
+    #[prost(uint64, tag = "11")]
+    pub retention_seconds: u64,
+    #[prost(uint64, tag = "12")]
+    pub bases_min: u64,
+    /// A hash of its flags for automatic compaction; 0 if it is unknown.
+    #[prost(uint64, tag = "13")]
+    pub compaction: u64,
+    /// The member whose stop it is about to allow, or has allowed; 0 if none.
+    #[prost(fixed64, tag = "14")]
+    pub reserved: u64,
+    #[prost(bool, tag = "15")]
+    pub is_reservation_granted: bool,
+    /// Its --join leads to another cluster.
+    #[prost(bool, tag = "16")]
+    pub is_split: bool,
 }
 /// From the leader to a member that has no vote, or that is leaving.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -77,7 +77,7 @@ pub async fn progress_of(member: &Member, addresses: &PeerAddresses) -> Option<P
 }
 
 /// Includes the lookup in the timeout, because an operator waits for the status of all members.
-async fn progress_at(dialer: &Dialer, url: &Url) -> Option<ProgressResponse> {
+pub async fn progress_at(dialer: &Dialer, url: &Url) -> Option<ProgressResponse> {
     // A TLS handshake takes up to two more round trips.
     let timeout = if url.is_tls() { 2 * PEER_CONNECT_TIMEOUT } else { PEER_CONNECT_TIMEOUT };
     within(timeout, connect(dialer, url, timeout)).await.ok().map(|(_, progress)| progress)

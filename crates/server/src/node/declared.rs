@@ -1,0 +1,67 @@
+//! The facts for a member's vitals that the replica does not know: settings, and where `--join` leads.
+
+use crate::base::logging::warnings::warn_rate_limited;
+use crate::node::peers::calls::progress_at;
+use crate::node::shared::Shared;
+use crate::node::threads::inbox::NodeInbox;
+use crate::settings::Config;
+use futures_util::future::join_all;
+use raft::NodeId;
+use replica::{Declared, HistoryRetention, Input, NodeEvent, Retention};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The pause between two looks at the URLs of `--join`.
+const JOIN_PAUSE: Duration = Duration::from_secs(3);
+
+/// Returns the facts that the flags give.
+pub fn of_config(config: &Config) -> Declared {
+    let retention = config.backup.as_ref().map_or_else(Retention::default, |backup| Retention {
+        seconds: backup.schedule.retention.map_or(u64::MAX, |it| it.as_secs().max(1)),
+        bases_min: backup.schedule.bases_min as u64,
+    });
+    let compaction = match config.sizes.space.retention {
+        None => 1,
+        Some(HistoryRetention::Period(period)) => period.as_secs() << 2 | 2,
+        Some(HistoryRetention::Revisions(count)) => count.cast_unsigned() << 2 | 3,
+    };
+    Declared { retention, compaction, ..Declared::default() }
+}
+
+/// Passes each change to the node.
+pub async fn forward(service: Arc<Shared>, inbox: NodeInbox) {
+    let mut changes = service.declared.subscribe();
+    loop {
+        let input = Input::Declared(*changes.borrow_and_update());
+        let _ = inbox.send(NodeEvent::Inputs(vec![input]).into());
+        let _ = changes.changed().await;
+    }
+}
+
+/// Reports members of other clusters at the URLs of `--join`, while this member is alone. Members that
+/// were restored without a common `--initial-cluster` would otherwise all look healthy.
+pub async fn watch_join(service: Arc<Shared>) {
+    let Some(Ok(join)) = &service.config.bootstrap.join else { return };
+    while join.request.adds {
+        let is_alone = service.published.load().known_members.all.len() == 1;
+        let urls = if is_alone { &join.urls[..] } else { &[] };
+        let dialer = &service.setup.addresses.dialer;
+        let found = join_all(urls.iter().map(|url| progress_at(dialer, url))).await;
+        let members = Arc::clone(&service.published.load().known_members);
+        let is_foreign = |id: NodeId| members.get(id).is_none() && !members.is_gone(id);
+        let mut responding =
+            urls.iter().zip(found).filter_map(|(url, it)| Some((url, it?.member_id)));
+        let foreign = responding.find(|(_, id)| *id != 0 && is_foreign(NodeId(*id)));
+        if let Some((url, _)) = foreign {
+            warn_rate_limited(format!(
+                "this member is a cluster of its own, but --join leads to another at {url}. If both \
+                 were restored, keep one, and let the others join it with empty data directories"
+            ));
+        }
+        let is_split = foreign.is_some();
+        service
+            .declared
+            .send_if_modified(|it| std::mem::replace(&mut it.is_split, is_split) != is_split);
+        tokio::time::sleep(JOIN_PAUSE).await;
+    }
+}
