@@ -51,6 +51,9 @@ pub struct Undelete {
     /// Restore keys whose lease no longer exists, without a lease; they then never expire
     #[arg(long)]
     detach_expired_leases: bool,
+    /// Also restore keys that end in the ID of their lease; a released lock is then held again
+    #[arg(long)]
+    with_locks: bool,
     /// Show what would change, and change nothing
     #[arg(long)]
     dry_run: bool,

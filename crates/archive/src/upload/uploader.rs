@@ -4,7 +4,7 @@ use super::member::{Member, Schedule, confirm_leadership, discarded_at, usable_c
 use super::reporter::Reporter;
 use super::status::{Task, UploadStatus};
 use super::tail::{self, Listed, Tail};
-use crate::history::{Archive, History, cluster_of};
+use crate::history::{Archive, History};
 use crate::keys::lacks_key;
 use crate::names::{BaseName, DataName, GapName, Name, SegmentName};
 use crate::objects::if_intact;
@@ -173,12 +173,8 @@ async fn begin_history(
         }
         second += 1;
     };
-    // The key of a restored cluster is easily forgotten.
-    let earlier = archive
-        .histories()
-        .await?
-        .into_iter()
-        .filter(|it| cluster_of(it) == Some(member.cluster()));
+    // The key of a restored cluster is easily forgotten, and at new addresses it has another id.
+    let earlier = archive.histories().await?.into_iter();
     for other in earlier.filter(|_| history.key().is_none()).map(|name| archive.history(&name)) {
         check_key(&other, other.names().await?.pop(), None).await?;
     }

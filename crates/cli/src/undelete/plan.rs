@@ -54,6 +54,8 @@ pub(super) struct Plan {
     differing: Group,
     /// The keys that would be written if their leases existed.
     expired: Group,
+    /// The missing keys that were claims on a lock or in an election.
+    claims: Group,
     unchanged: usize,
 }
 
@@ -74,6 +76,7 @@ impl Plan {
             match current.seek(&kv.key).await? {
                 Some(now) if now.value == kv.value => plan.unchanged += 1,
                 Some(_) if !options.overwrite => plan.differing.add(&kv.key),
+                None if is_claim(&kv) && !options.with_locks => plan.claims.add(&kv.key),
                 now => plan.writes.push(Write {
                     // Copied, because a slice would retain the whole page.
                     key: Bytes::copy_from_slice(&kv.key),
@@ -112,14 +115,20 @@ impl Plan {
             false => "whose lease no longer exists, to be skipped (see --detach-expired-leases)",
         };
         format!(
-            "Prefix {prefix} at revision {}, compared with now:\n{}{}{}{} unchanged\n",
+            "Prefix {prefix} at revision {}, compared with now:\n{}{}{}{}{} unchanged\n",
             self.revision,
             self.missing.describe("missing, to be recreated"),
             self.differing.describe(differing),
             self.expired.describe(expired),
+            self.claims.describe("of released locks, to be skipped (see --with-locks)"),
             count(self.unchanged)
         )
     }
+}
+
+/// Returns whether a key ends in its own lease, as those of locks and elections do.
+fn is_claim(kv: &KeyValue) -> bool {
+    kv.lease != 0 && kv.key.ends_with(format!("/{:x}", kv.lease).as_bytes())
 }
 
 /// Queries each lease by itself, because listing all leases needs permission for all their keys.

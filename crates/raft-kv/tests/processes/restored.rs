@@ -179,3 +179,51 @@ fn tokens_from_before_a_forced_cluster_do_not_outlive_a_new_password() {
         }
     });
 }
+
+#[test]
+fn second_restore_of_the_same_state_wins_over_a_member_of_the_first() {
+    block_on(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
+        let file = cluster.folder().join("snapshot").display().to_string();
+        stdout(
+            crate::support::archive::run(
+                &[],
+                &format!("--endpoints={} snapshot save {file}", cluster.endpoints()[0]),
+            )
+            .await,
+        );
+        let words = format!("snapshot restore {file}");
+        cluster.members.iter_mut().for_each(Member::kill);
+        cluster.members.iter_mut().for_each(|member| restore(member, &words));
+        cluster.wait_until_serving().await;
+        put(&connect(&cluster.members[2]), "bad", 1).await.unwrap();
+        cluster.members[..2].iter_mut().for_each(Member::kill);
+        cluster.members[2].says("this member is unhealthy", cluster.members[2].log().len()).await;
+
+        let logged = cluster.members[0].log().len();
+        cluster.members[0].flags.push("--force-new-cluster".to_owned());
+        restore(&mut cluster.members[0], &words);
+        cluster.members[0].says("knows a later log", logged).await;
+        restore(&mut cluster.members[1], &words);
+        wait_until_member_serves(&mut cluster.members[0]).await;
+        assert_eq!(connect(&cluster.members[0]).range(all_keys()).await.unwrap().count, 0);
+        assert!(!cluster.members[2].ends().await.success());
+    });
+}
+
+#[test]
+fn cluster_without_the_key_begins_no_history_beside_an_encrypted_one() {
+    block_on(async {
+        let (folder, keys) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let (archive, key) = (Archive::in_directory(folder.path()), keys.path().join("key"));
+        stdout(archive.command(&format!("keygen {}", key.display())).await);
+        let mut encrypted = archive.cluster(1);
+        encrypted.members[0].set_flag("backup-key-file", &key.to_string_lossy());
+        encrypted.members[0].start();
+        until_archived(&encrypted, 1, "").await;
+        let other = archive.start_cluster(1).await;
+        let status = async || crate::support::archive::status(&other, "").await;
+        until("the backup fails", async || status().await["state"] == "failing").await;
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    });
+}

@@ -244,3 +244,21 @@ fn history_of_another_cluster_is_read_only_if_named() {
         }
     });
 }
+
+#[test]
+fn released_lock_returns_only_on_request() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        grant(&connect(&cluster.members[0]), 0x1a).await;
+        let revision = put(&cluster, "app/job/1a held --lease 1a").await;
+        stdout(client(&cluster, "del app/job/1a").await);
+        let undelete = format!("undelete app/ --at {revision} --yes");
+        assert_prints(&client(&cluster, &undelete).await, true, &["1 key of released locks"]);
+        assert_eq!(stdout(client(&cluster, "get app/job/1a").await), "");
+        assert_prints(
+            &client(&cluster, &format!("{undelete} --with-locks")).await,
+            true,
+            &["Restored 1 key"],
+        );
+    });
+}

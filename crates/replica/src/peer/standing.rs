@@ -194,7 +194,8 @@ impl Standing {
         match peer.admitted {
             Some(admitted) if !self.incarnation.continues(admitted) => {
                 // With a quorum it is about to commit an entry, and the next handshake decides.
-                Err(if self.has_quorum || self.is_alone || self.is_peer_gone {
+                let is_undecided = self.has_quorum || self.may_replace(peer);
+                Err(if is_undecided || self.is_alone || self.is_peer_gone {
                     Mismatch::Refuse(ForeignLog::KnowsLaterLog(peer.id))
                 } else {
                     Mismatch::Stop(Exclusion::Stale)
@@ -202,6 +203,12 @@ impl Standing {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Returns whether this member has just been restored, and the peer may be left from an earlier restore of
+    /// the same data. Whichever of the two first has a quorum then continues.
+    fn may_replace(&self, peer: &Standing) -> bool {
+        self.awaits_restored_peers() && self.commit <= Index(1) && !peer.has_quorum
     }
 
     /// Returns whether this member runs on a copy from before the cluster grew. Incarnations cannot

@@ -107,7 +107,7 @@ fn later_start(
     let forces = flags.forces_new_cluster && !log.was_forced;
     if flags.forces_new_cluster && log.was_forced {
         warnings.push(
-            "ignoring --force-new-cluster, which was applied at an earlier start: remove the flag. \
+            "ignoring --force-new-cluster, which was applied at an earlier start or precedes a restore: remove the flag. \
              To force a new cluster again, run `raft-kv recover`"
                 .to_owned(),
         );

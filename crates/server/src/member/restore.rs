@@ -87,6 +87,10 @@ impl RestoreTarget {
         let files = WriteBehind::start(locked.disk().clone())?;
         let founders = self.cluster.first.clone();
         let known = found_cluster((locked, files), log, founders, dataset, first_term(), pace)?;
+        // A --force-new-cluster that has stayed in the flags would expel the other founders.
+        if self.cluster.first.len() > 1 {
+            fs::write(self.dir.files.join(text_files::FORCED), "")?;
+        }
         text_files::write_members(&self.dir.files, &Cluster { known, ..self.cluster.clone() })
     }
 
