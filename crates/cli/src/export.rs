@@ -1,6 +1,7 @@
 //! The command `export`, which writes the keys of a prefix at one revision as JSON.
 //!
-//! The format is the console's: a range response of the JSON gateway, with one key on each line.
+//! The format is the console's: a range response of the JSON gateway, with one key on each line. The
+//! readable form is an object of keys and their values.
 
 use std::ffi::OsString;
 use std::io::{self, Write as _};
@@ -8,7 +9,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use go_values::quote;
 use raft_kv_client::{Error, Get, KeyValue};
+use serde_json::json;
 
 use crate::answer::Format;
 use crate::arguments::Global;
@@ -32,6 +35,7 @@ const BUFFER_BYTES: usize = 64 << 10;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   raft-kv export config/ --output config.json
+  raft-kv export config/ --readable --output config.json
   raft-kv export config/ --at '10m ago' | gzip > config.json.gz
 
 All keys come from one revision. `raft-kv import` and the console read the file. It has no history,
@@ -45,6 +49,9 @@ pub struct Export {
     /// File to create or replace once the export is complete [default: standard output]
     #[arg(long, short, value_name = "FILE")]
     output: Option<PathBuf>,
+    /// Write keys and values as text and without revisions, to edit them or keep them in git
+    #[arg(long)]
+    readable: bool,
 }
 
 /// Runs the command.
@@ -97,10 +104,16 @@ impl Export {
         let mut pages =
             client.pages(Get::prefix(prefix).revision(revision)).retry_for(RETRY_TIMEOUT);
         let (mut progress, mut keys, mut len) = (Progress::without_size("exporting"), 0, 0);
-        let mut text = format!("{{\"header\":{{\"revision\":\"{revision}\"}},\"kvs\":[\n");
+        let mut text = match self.readable {
+            true => "{\n".to_owned(),
+            false => format!("{{\"header\":{{\"revision\":\"{revision}\"}},\"kvs\":[\n"),
+        };
         while let Some(kv) = pages.next().await.map_err(|error| read_failure(error, revision))? {
             text += if keys == 0 { "" } else { ",\n" };
-            push_key(&mut text, &kv);
+            match self.readable {
+                true => push_readable(&mut text, &kv)?,
+                false => push_key(&mut text, &kv),
+            }
             keys += 1;
             progress.set(keys as u64, (keys + pages.remaining()) as u64);
             if text.len() >= BUFFER_BYTES {
@@ -109,7 +122,11 @@ impl Export {
                 text.clear();
             }
         }
-        text += &format!("\n],\"count\":\"{keys}\"}}\n");
+        text += &if self.readable {
+            "\n}\n".to_owned()
+        } else {
+            format!("\n],\"count\":\"{keys}\"}}\n")
+        };
         output(&text)?;
         let warning = match (len + text.len()) as u64 > FILE_BYTES_MAX {
             true => "\nWarning: the file is too large for `raft-kv import`; export its subfolders.",
@@ -127,6 +144,24 @@ fn read_failure(error: Error, revision: i64) -> Failure {
         "the export is incomplete, because revision {revision} has been compacted; export a later \
          revision"
     ))
+}
+
+/// Appends a key with its value as text. An object stands for a value that is binary or has a lease, and
+/// keeps a key that is named `key` from looking like an entry of the other form.
+fn push_readable(text: &mut String, kv: &KeyValue) -> Result<(), Failure> {
+    let key = str::from_utf8(&kv.key).map_err(|_| {
+        Failure::error(format!("the key {} is not text; omit --readable", quote(&kv.key)))
+    })?;
+    let mut value = match str::from_utf8(&kv.value) {
+        Ok(value) if kv.lease == 0 && key != "key" => json!(value),
+        Ok(value) => json!({"text": value}),
+        Err(_) => json!({"base64": BASE64_STANDARD.encode(&kv.value)}),
+    };
+    if kv.lease != 0 {
+        value["lease"] = true.into();
+    }
+    *text += &format!("  {}: {value}", json!(key));
+    Ok(())
 }
 
 /// Appends a key as the gateway writes it: numbers are strings, and defaults are omitted.

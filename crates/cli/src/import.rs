@@ -9,6 +9,7 @@ mod text;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use go_values::quote;
 use raft_kv_client::Client;
 
 use crate::answer::Format;
@@ -42,6 +43,9 @@ pub struct Import {
     /// Also create the keys that had a lease, without a lease; they then never expire
     #[arg(long)]
     detach_leases: bool,
+    /// Accept binary values whose base64 looks like text that was typed, such as 6379
+    #[arg(long)]
+    binary: bool,
     /// Show what would change, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -100,7 +104,16 @@ impl Import {
             true => ("standard input".into(), text::read(std::io::stdin())),
             false => (self.file.to_string_lossy(), text::read_file(&self.file)),
         };
-        text.and_then(|text| KeyFile::parse(&text)).map_err(|why| {
+        let check = |file: KeyFile| match file.mistyped().filter(|_| !self.binary) {
+            None => Ok(file),
+            Some(entry) => Err(format!(
+                "values are in base64, so that of {} would be the bytes {}. To type values, edit the \
+                 output of `export --readable`; to write these bytes, add --binary",
+                quote(&entry.key),
+                quote(&entry.value)
+            )),
+        };
+        text.and_then(|text| KeyFile::parse(&text)).and_then(check).map_err(|why| {
             Failure::error(format!("cannot import {name}: {why}. Nothing was changed"))
         })
     }

@@ -99,7 +99,9 @@ fn compare(line: &str) -> Result<Compare, String> {
         "ver" | "version" => Ok(Compare::version(key, how, number(10).ok_or_else(invalid)?)),
         "c" | "create" => Ok(Compare::create_revision(key, how, number(10).ok_or_else(invalid)?)),
         "m" | "mod" => Ok(Compare::mod_revision(key, how, number(10).ok_or_else(invalid)?)),
-        "lease" => Ok(Compare::lease(key, how, number(16).ok_or_else(invalid)?)),
+        "lease" => number(16).map(|id| Compare::lease(key, how, id)).ok_or_else(|| {
+            format!("{} (a lease ID is hexadecimal, as `lease grant` prints it)", invalid())
+        }),
         "val" | "value" => Ok(Compare::value(key, how, operand)),
         _ => Err(format!("{} (unknown target {target})", malformed())),
     }

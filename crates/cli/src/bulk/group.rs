@@ -1,25 +1,36 @@
 //! Counts keys for a report, and keeps a sample of them.
 
-use bytes::Bytes;
 use go_values::quote;
 
 /// Maximum number of keys that are shown of each group.
 const SAMPLE_KEYS_MAX: usize = 10;
 /// Longer keys are shown shortened.
 const SAMPLE_KEY_BYTES_MAX: usize = 200;
+const SAMPLE_VALUE_BYTES_MAX: usize = 60;
 
 /// A number of keys, and the first of them.
 #[derive(Default)]
 pub(crate) struct Group {
     pub(crate) len: usize,
-    sample: Vec<Bytes>,
+    /// One line for each key.
+    sample: Vec<String>,
 }
 
 impl Group {
     pub(crate) fn add(&mut self, key: &[u8]) {
+        self.add_line(|| shortened(key, SAMPLE_KEY_BYTES_MAX));
+    }
+
+    pub(crate) fn add_with_value(&mut self, key: &[u8], value: &[u8]) {
+        let (key, value) =
+            (|| shortened(key, SAMPLE_KEY_BYTES_MAX), || shortened(value, SAMPLE_VALUE_BYTES_MAX));
+        self.add_line(|| format!("{} = {}", key(), value()));
+    }
+
+    fn add_line(&mut self, line: impl FnOnce() -> String) {
         self.len += 1;
         if self.sample.len() < SAMPLE_KEYS_MAX {
-            self.sample.push(Bytes::copy_from_slice(key));
+            self.sample.push(format!("  {}\n", line()));
         }
     }
 
@@ -28,16 +39,19 @@ impl Group {
         if self.len == 0 {
             return String::new();
         }
-        let line = |key: &Bytes| match key.split_at_checked(SAMPLE_KEY_BYTES_MAX) {
-            Some((start, [_, ..])) => format!("  {}...\n", quote(start)),
-            _ => format!("  {}\n", quote(key)),
-        };
         let mut text = format!("{} {label}:\n", count(self.len));
-        text.extend(self.sample.iter().map(line));
+        text.extend(self.sample.iter().map(String::as_str));
         if self.len > self.sample.len() {
             text += &format!("  and {} more\n", self.len - self.sample.len());
         }
         text
+    }
+}
+
+fn shortened(text: &[u8], bytes_max: usize) -> String {
+    match text.split_at_checked(bytes_max) {
+        Some((start, [_, ..])) => format!("{}...", quote(start)),
+        _ => quote(text),
     }
 }
 

@@ -126,7 +126,10 @@ impl<'a> Writer<'a> {
             (Refusal::LeaseExpired, [_]) => "run the command again",
             (Refusal::LeaseDenied, [_]) => "use a user who may write all keys of their leases",
             (Refusal::Denied, [_]) => "use a user who may write these keys",
-            (Refusal::TooLarge, [_]) => "raise the members' --max-request-bytes by a few KiB",
+            (Refusal::TooLarge, [write]) => &format!(
+                "restart the members with --max-request-bytes={}",
+                2 * write.key.len() + write.value.len() + (4 << 10)
+            ),
             (Refusal::TooManyOps, [_]) => "raise the members' --max-txn-ops",
             (Refusal::TooLarge, _) => {
                 self.bytes_max = size(batch) / 2;

@@ -1,5 +1,6 @@
-//! Parses a range response in JSON, as `export`, the console, the gateway and `get -w json` write
-//! it. The console's `lib/key-file.js` has the same rules.
+//! Parses keys in JSON: range responses, as `export`, the console, the gateway and `get -w json` write
+//! them, their lists and entries alone, and the readable form. The console's `lib/key-file.js` reads a single
+//! range response.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,6 +14,12 @@ use serde_json::value::RawValue;
 const FILE_FIELDS: &[&str] = &["header", "kvs", "more", "count"];
 const KEY_FIELDS: &[&str] =
     &["key", "value", "lease", "create_revision", "mod_revision", "version"];
+/// The spellings of grpcurl.
+const CAMEL_FIELDS: &[&str] = &["createRevision", "modRevision"];
+const VALUE_FIELDS: &[&str] = &["text", "base64", "lease"];
+
+const NOT_JSON: &str = "line 1: the file is not a JSON object or list; write it with `raft-kv export` or \
+    `get -w json`. For a snapshot, use `raft-kv snapshot restore`";
 
 /// The contents of a valid file.
 pub(super) struct KeyFile {
@@ -26,6 +33,8 @@ pub(super) struct Entry {
     pub(super) key: Bytes,
     pub(super) value: Bytes,
     pub(super) had_lease: bool,
+    /// Whether the value is binary, and its base64 is a number or a word, such as `6379` or `true`.
+    looks_typed: bool,
     /// The entry's position in the text, in bytes.
     offset: usize,
 }
@@ -33,23 +42,28 @@ pub(super) struct Entry {
 impl KeyFile {
     /// Returns the keys, or a message that names the line of a fault.
     pub(super) fn parse(text: &str) -> Result<KeyFile, String> {
-        let source = Source(text);
-        let root = serde_json::from_str(text).map_err(|error| syntax_fault(&error))?;
-        let fields = source.object(root, FILE_FIELDS)?;
-        let kvs: Vec<&RawValue> = match fields.get("kvs") {
-            Some(kvs) => serde_json::from_str(kvs.get())
-                .map_err(|_| source.fault(kvs, "\"kvs\" is not a list"))?,
-            // The response for an empty range has only a header.
-            None if fields.contains_key("header") => Vec::new(),
-            None => return Err(source.fault(root, "\"kvs\" is missing")),
-        };
-        let mut entries = kvs.iter().map(|kv| source.entry(kv)).collect::<Result<Vec<_>, _>>()?;
+        let (source, mut entries, mut is_partial) = (Source(text), Vec::new(), false);
+        let mut roots =
+            serde_json::Deserializer::from_str(text).into_iter::<&RawValue>().peekable();
+        if roots.peek().is_none() || !text.trim_start().starts_with(['{', '[']) {
+            return Err(NOT_JSON.to_owned());
+        }
+        for root in roots {
+            is_partial |= source.read(root.map_err(|error| syntax_fault(&error))?, &mut entries)?;
+        }
         entries.sort_by(|a, b| a.key.cmp(&b.key));
         if let Some([first, second]) = entries.windows(2).find(|it| it[0].key == it[1].key) {
             let [first, second] = [first, second].map(|entry| source.position(entry.offset));
             return Err(format!("{second}: the same key is also at {first}; remove one"));
         }
-        Ok(KeyFile { entries, is_partial: fields.get("more").is_some_and(|it| it.get() == "true") })
+        Ok(KeyFile { entries, is_partial })
+    }
+
+    /// Returns a key whose value seems to be text in the place of base64, unless the file has binary
+    /// values anyway.
+    pub(super) fn mistyped(&self) -> Option<&Entry> {
+        let is_text = |it: &Entry| it.looks_typed || str::from_utf8(&it.value).is_ok();
+        self.entries.iter().find(|it| it.looks_typed).filter(|_| self.entries.iter().all(is_text))
     }
 
     /// Tells whether the file has keys, and all their values are empty.
@@ -79,23 +93,95 @@ fn syntax_fault(error: &serde_json::Error) -> String {
 struct Source<'a>(&'a str);
 
 impl<'a> Source<'a> {
+    /// Adds the keys of one JSON value. Returns whether it is only the first part of its range.
+    fn read(&self, root: &'a RawValue, entries: &mut Vec<Entry>) -> Result<bool, String> {
+        let pairs = serde_json::Deserializer::from_str(root.get()).deserialize_map(Pairs);
+        let Ok(pairs) = pairs else { return self.list(root, entries).map(|()| false) };
+        let is_response = |(name, value): &(String, &'a RawValue)| match value.get().as_bytes()[0] {
+            b'[' | b'n' => name == "kvs",
+            b'{' => {
+                name == "header"
+                    && self.object(value, VALUE_FIELDS).ok().is_none_or(|it| it.is_empty())
+            }
+            _ => false,
+        };
+        if pairs.iter().any(is_response) {
+            // The response for an empty range has only a header.
+            let fields = self.object(root, FILE_FIELDS)?;
+            fields.get("kvs").map_or(Ok(()), |kvs| self.list(kvs, entries))?;
+            return Ok(fields.get("more").is_some_and(|it| it.get() == "true"));
+        }
+        if pairs.iter().any(|(name, value)| name == "key" && value.get().starts_with('"')) {
+            entries.push(self.entry(root)?);
+        } else {
+            for (key, value) in pairs {
+                entries.push(self.readable(key, value)?);
+            }
+        }
+        Ok(false)
+    }
+
+    fn list(&self, list: &'a RawValue, entries: &mut Vec<Entry>) -> Result<(), String> {
+        let kvs: Vec<&RawValue> = serde_json::from_str(list.get())
+            .map_err(|_| self.fault(list, "expected a list of keys"))?;
+        kvs.into_iter().try_for_each(|kv| self.entry(kv).map(|entry| entries.push(entry)))
+    }
+
     fn entry(&self, kv: &'a RawValue) -> Result<Entry, String> {
         let fields = self.object(kv, KEY_FIELDS)?;
-        let decode = |name: &str| {
-            let Some(raw) = fields.get(name) else { return Ok(Bytes::new()) };
-            let text = serde_json::from_str::<String>(raw.get()).ok();
-            let bytes = text.and_then(|text| BASE64_STANDARD.decode(text).ok()).map(Bytes::from);
-            bytes.ok_or_else(|| self.fault(raw, &format!("{name:?} is not a string in base64")))
-        };
+        let decode = |name| fields.get(name).map_or(Ok(Bytes::new()), |raw| self.base64(name, raw));
         let (key, value) = (decode("key")?, decode("value")?);
         if key.is_empty() {
             return Err(self.fault(kv, "\"key\" is missing or empty"));
         }
-        let lease = fields.get("lease").map_or(Ok(0), |raw| {
-            let id = raw.get().trim_matches('"').parse::<i128>();
-            id.map_err(|_| self.fault(raw, "\"lease\" is not an integer"))
+        // JavaScript and jq write a large id as a float.
+        let lease = fields.get("lease").map_or(Ok(0.0), |raw| {
+            let id = raw.get().trim_matches('"').parse::<f64>().ok().filter(|it| it.fract() == 0.0);
+            id.ok_or_else(|| self.fault(raw, "\"lease\" is not an integer"))
         })?;
-        Ok(Entry { key, value, had_lease: lease != 0, offset: self.offset(kv) })
+        let typed = fields.get("value").map_or("", |raw| raw.get().trim_matches('"')).bytes();
+        let looks_typed = str::from_utf8(&value).is_err()
+            && (typed.clone().all(|it| it.is_ascii_digit())
+                || typed.clone().all(|it| it.is_ascii_lowercase()));
+        Ok(Entry { key, value, had_lease: lease != 0.0, looks_typed, offset: self.offset(kv) })
+    }
+
+    /// Reads a key of the readable form. A number, `true` and `false` are text as they were typed.
+    fn readable(&self, key: String, raw: &'a RawValue) -> Result<Entry, String> {
+        let text = |raw: &RawValue| match raw.get().as_bytes()[0] {
+            b'"' => serde_json::from_str::<String>(raw.get())
+                .map_err(|_| self.fault(raw, "invalid text")),
+            b'[' | b'{' | b'n' => Err(self.fault(raw, "expected a value as text, in quotes")),
+            _ => Ok(raw.get().to_owned()),
+        };
+        let fields = match raw.get().starts_with('{') {
+            true => self.object(raw, VALUE_FIELDS)?,
+            false => BTreeMap::from([("text".to_owned(), raw)]),
+        };
+        let value = match (fields.get("text"), fields.get("base64")) {
+            _ if key.is_empty() => return Err(self.fault(raw, "the key is empty")),
+            (Some(raw), None) => text(raw)?.into(),
+            (None, Some(raw)) => self.base64("base64", raw)?,
+            _ => return Err(self.fault(raw, "expected either \"text\" or \"base64\"")),
+        };
+        let had_lease = fields.get("lease").is_some_and(|it| it.get() != "false");
+        Ok(Entry {
+            key: key.into(),
+            value,
+            had_lease,
+            looks_typed: false,
+            offset: self.offset(raw),
+        })
+    }
+
+    /// Decodes a field. `base64` breaks long lines.
+    fn base64(&self, name: &str, raw: &RawValue) -> Result<Bytes, String> {
+        let text = serde_json::from_str::<String>(raw.get()).ok();
+        let bytes =
+            text.and_then(|text| BASE64_STANDARD.decode(text.replace(['\r', '\n'], "")).ok());
+        let advice = "write plain text as {\"KEY\": \"VALUE\"}, like `export --readable`";
+        let fault = || self.fault(raw, &format!("{name:?} is not a string in base64; {advice}"));
+        bytes.map(Bytes::from).ok_or_else(fault)
     }
 
     /// Returns the fields that are not null. An unknown field is a fault, because a misspelt
@@ -109,7 +195,7 @@ impl<'a> Source<'a> {
         let pairs = serde_json::Deserializer::from_str(raw.get()).deserialize_map(Pairs);
         let mut fields = BTreeMap::new();
         for (name, value) in pairs.map_err(|_| self.fault(raw, &expected()))? {
-            if !known.contains(&name.as_str()) {
+            if !known.contains(&name.as_str()) && !CAMEL_FIELDS.contains(&name.as_str()) {
                 return Err(self.fault(value, &format!("unknown field {name:?}; {}", expected())));
             }
             if fields.contains_key(&name) {
@@ -173,6 +259,27 @@ mod tests {
             let fault = KeyFile::parse(&text).err().unwrap();
             assert!(fault.starts_with("line 3, ") && fault.contains(expected), "{fault}");
         }
+    }
+
+    #[test]
+    fn forms_that_tools_and_people_write_give_the_same_keys() {
+        let (a, b) = (
+            r#"{"key":"YQ==","value":"NjM3\nOQ==","createRevision":"2"}"#,
+            r#"{"key":"Yg==","lease":7.5e18}"#,
+        );
+        for text in [
+            format!("[{a},{b}]"),
+            format!("{a}\n{b}\n"),
+            format!(r#"{{"kvs":[{a}]}} {{"header":{{"revision":1}}}} {{"kvs":[{b}]}}"#),
+            r#"{"a": 6379, "b": {"text": "", "lease": true}}"#.to_owned(),
+            r#"{"b": {"base64": "", "lease": true}, "a": "6379"}"#.to_owned(),
+        ] {
+            let entries = KeyFile::parse(&text).unwrap().entries;
+            let found =
+                Vec::from_iter(entries.iter().map(|it| (&it.key[..], &it.value[..], it.had_lease)));
+            assert_eq!(found, [(&b"a"[..], &b"6379"[..], false), (b"b", b"", true)], "{text}");
+        }
+        assert!(KeyFile::parse("key\nvalue\n").err().unwrap().contains("snapshot restore"));
     }
 
     #[test]

@@ -76,7 +76,7 @@ impl Plan {
             None if entry.had_lease => (&mut self.leased, options.detach_leases),
             None => (&mut self.missing, true),
         };
-        group.add(&entry.key);
+        group.add_with_value(&entry.key, &entry.value);
         if is_written {
             let seen_bytes = now.as_ref().map_or(0, |now| now.key.len() + now.value.len());
             let (lease, seen_revision) = now.map_or((0, 0), |now| (now.lease, now.mod_revision));

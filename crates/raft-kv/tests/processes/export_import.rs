@@ -137,3 +137,32 @@ fn import_needs_permission_only_for_the_keys_of_the_file() {
         assert_prints(&client(&cluster, &import).await, true, &["Imported 2 keys."]);
     });
 }
+
+#[test]
+fn readable_export_keeps_all_values_and_typed_text_never_becomes_binary() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let values: [(&str, &[u8]); 3] =
+            [("key", b"5432"), ("key/bytes", b"\xff\0"), ("key/lines", b"a\n\"b\"")];
+        let writer = raft_kv_client::Client::new(cluster.endpoints()).unwrap();
+        for (key, value) in values {
+            writer.put(key, value).await.unwrap();
+        }
+        let (file, import) = save_and_delete(&cluster, "export key --readable").await;
+        let text = fs::read_to_string(&file).unwrap();
+        assert_prints(
+            &client(&cluster, &format!("{import} --yes")).await,
+            true,
+            &[r#""key" = "5432""#],
+        );
+        assert_eq!(stdout(client(&cluster, "export key --readable").await), text);
+
+        fs::write(&file, r#"{"kvs":[{"key":"a2V5","value":"6379"}]}"#).unwrap();
+        let overwrite = format!("{import} --overwrite --yes");
+        assert_prints(&client(&cluster, &overwrite).await, false, &["export --readable"]);
+        stdout(client(&cluster, &format!("{overwrite} --binary")).await);
+        fs::write(&file, text.replace("5432", "6379")).unwrap();
+        stdout(client(&cluster, &overwrite).await);
+        assert_eq!(writer.get_text("key").await.unwrap().unwrap(), "6379");
+    });
+}
