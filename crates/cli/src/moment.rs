@@ -33,10 +33,15 @@ pub enum Moment {
 }
 
 impl Moment {
-    /// Returns a sentence about `@SECONDS` if this is a revision that looks like a Unix time. Show
+    /// Returns a sentence about `@SECONDS` if this is a revision that looks like a Unix time or a date. Show
     /// it only if the revision was not found, because restores bump revisions into that range.
     pub fn unix_time_hint(self) -> Option<String> {
         let Moment::Revision(number) = self else { return None };
+        if let Ok(date) = jiff::civil::Date::strptime("%Y%m%d", number.to_string())
+            && (2000..2100).contains(&date.year())
+        {
+            return Some(format!("{number} was read as a revision; for the date, write {date}."));
+        }
         let likely = LIKELY_SECOND_MIN..Timestamp::now().as_second() + DAY_SECONDS;
         likely.contains(&number).then(|| {
             let time = local_time(number.unsigned_abs());
@@ -88,7 +93,7 @@ fn parse_relative_to(text: &str, now: Timestamp, local: &LocalZone) -> Result<u6
     let malformed = || format!("this is not a time; {FORMS}");
     let second = if text.eq_ignore_ascii_case("now") {
         now.as_second()
-    } else if let Some(age) = text.strip_suffix("ago").map(str::trim) {
+    } else if let Some(age) = age_of(text) {
         let wrong = || format!("{age:?} is not a duration such as 90s, 1h30m, 10 minutes or 2d");
         now.as_second() - go_age(age).or_else(|| spelled_age(age)).ok_or_else(wrong)?
     } else if let Some(number) = text.strip_prefix('@') {
@@ -96,7 +101,8 @@ fn parse_relative_to(text: &str, now: Timestamp, local: &LocalZone) -> Result<u6
     } else if is_number(text) {
         return Err(format!("a plain number is not a time; for a Unix time, write @{text}"));
     } else {
-        CalendarTime::parse(text).ok_or_else(malformed)?.resolve(now, local)?.as_second()
+        let text = calendar::normalized(text);
+        CalendarTime::parse(&text).ok_or_else(malformed)?.resolve(now, local)?.as_second()
     };
     if second > now.as_second() + WAIT_SECONDS_MAX {
         return Err(format!(
@@ -105,6 +111,12 @@ fn parse_relative_to(text: &str, now: Timestamp, local: &LocalZone) -> Result<u6
         ));
     }
     u64::try_from(second).map_err(|_| format!("this time is before 1970; {FORMS}"))
+}
+
+/// Returns the duration in `1h ago`, or in Grafana's `now-1h`.
+fn age_of(text: &str) -> Option<&str> {
+    let after_now = || text.strip_prefix("now")?.trim_start().strip_prefix('-');
+    text.strip_suffix("ago").or_else(after_now).map(str::trim)
 }
 
 /// Returns the seconds of a duration in Go's notation, which may begin with a number of days.
@@ -164,6 +176,7 @@ mod tests {
             ("2016-12-31t23:59:60z", "2017-01-01T01:59:59+02:00"),
             ("2026-12-26 14:03:05-01:00", "2026-12-26T17:03:05+02:00"),
             ("10m ago", "2026-12-27T00:20:00+02:00"),
+            ("now-1h", "2026-12-26T23:30:00+02:00"),
             ("2d ago", "2026-12-25T00:30:00+02:00"),
             ("1d1h5s ago", "2026-12-25T23:29:55+02:00"),
             ("10 minutes ago", "2026-12-27T00:20:00+02:00"),
@@ -203,6 +216,13 @@ mod tests {
             "Sat, 26 Dec 2026 14:03:00 +0000",
             "Sat 2026-12-26 14:03:00 GMT",
             "December 26, 2026 14:03 UTC",
+            "December 26th, 2026 14:03 UTC",
+            "20261226T140300Z",
+            "[26/Dec/2026:15:03:00 +0100]",
+            "Dec 26, 2026 @ 14:03:00.123 UTC",
+            "2026-12-26 15:03 (UTC+01:00)",
+            "2026-12-26 14:03:00.1 +0000 UTC m=+12.0",
+            "Sat Dec 26 2026 15:03:00 GMT+0100 (Central European Standard Time)",
         ] {
             assert_eq!(parse_in("Nowhere", text).as_deref(), Ok("2026-12-26T14:03:00Z"), "{text}");
         }
@@ -240,7 +260,7 @@ mod tests {
             ("2026-07-01 14:03 EET", "does not use EET at that time"),
             ("2026-07-01 14:03 BST", "is ambiguous"),
             ("2026-12-26 14:03 Asia/Tokio", "not a time zone"),
-            ("2026-12-26 14:03 UTC+2", "not a time zone"),
+            ("2026-12-26 14:03 UTC+2", "opposite signs"),
             ("2026-12-26 14:03 +0100 UTC", "not a time"),
             ("Fri Dec 26 14:03:00 UTC 2026", "is a Saturday"),
             ("Dec 26 14:03", "not a time"),

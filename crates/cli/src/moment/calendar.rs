@@ -93,6 +93,39 @@ impl<'a> CalendarTime<'a> {
     }
 }
 
+/// Rewrites the forms of logs, consoles and other programs into those that [`CalendarTime`] parses.
+pub(super) fn normalized(text: &str) -> String {
+    // JavaScript adds the zone's name, and Windows puts an offset in parentheses.
+    let text = match text.split_once(" (") {
+        Some((time, name)) if name.ends_with(" Time)") => time,
+        _ => text,
+    };
+    let words = text.split_whitespace().map(|word| word.trim_matches(['[', ']', '(', ')']));
+    // Kibana's separator, and Go's monotonic clock.
+    let words = words.filter(|word| *word != "@" && !word.starts_with("m="));
+    words
+        .map(|word| normalized_word(word).unwrap_or_else(|| word.to_owned()))
+        .collect::<Vec<_>>()
+        .join(" ")
+}
+
+fn normalized_word(word: &str) -> Option<String> {
+    let day =
+        ["st", "nd", "rd", "th"].iter().find_map(|it| word.trim_end_matches(',').strip_suffix(it));
+    if let Some(day) = day.filter(|day| is_number(day)) {
+        return Some(day.to_owned());
+    }
+    // Without minutes, it may be the POSIX form, whose sign is reversed.
+    if let Some(offset) = ["GMT", "UTC"].iter().find_map(|it| word.strip_prefix(it)) {
+        return (offset.len() >= 5).then(|| offset.to_owned());
+    }
+    // The names of histories, and nginx's log.
+    [("%Y%m%dT%H%M%S", 15), ("%d/%b/%Y:%H:%M:%S", 20)].into_iter().find_map(|(format, len)| {
+        let (time, zone) = word.split_at_checked(len)?;
+        Some(format!("{}{zone}", DateTime::strptime(format, time).ok()?))
+    })
+}
+
 /// Splits a word such as `2026-12-27T14:03Z` or `2pm` before and after its time of day.
 fn parts(word: &str) -> impl Iterator<Item = &str> {
     let word = word.trim_end_matches(',');

@@ -49,6 +49,11 @@ pub(super) fn named(
     if let Some(offset) = fixed_offset(name) {
         return Ok(TimeZone::fixed(offset));
     }
+    if ["GMT+", "GMT-", "UTC+", "UTC-"].iter().any(|it| name.starts_with(it)) {
+        return Err(format!(
+            "{name} is ambiguous, because POSIX and ISO 8601 use opposite signs; {ADVICE}"
+        ));
+    }
     if name.contains('/') {
         return TimeZone::get(name).map_err(|_| unknown());
     }
