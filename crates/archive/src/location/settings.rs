@@ -59,6 +59,20 @@ impl Settings {
         if self.get(Key::AccessKeyId).is_some() != self.get(Key::SecretAccessKey).is_some() {
             return Err("set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or neither".into());
         }
+        // The client would fall back to the instance's role, which may belong to another account.
+        let is_set = |key| self.get(key).is_some();
+        let others =
+            [Key::AccessKeyId, Key::WebIdentityTokenFile, Key::ContainerCredentialsRelativeUri];
+        if is_set(Key::ContainerCredentialsFullUri)
+            && !is_set(Key::ContainerAuthorizationTokenFile)
+            && !others.into_iter().any(is_set)
+        {
+            return Err(
+                "AWS_CONTAINER_CREDENTIALS_FULL_URI needs AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE; \
+                        set both, or neither"
+                    .into(),
+            );
+        }
         let Some(error) = self.build_error() else { return Ok(()) };
         // The client's error shows the value and not the variable, so each is left out in turn.
         let is_cause = |setting: &&Setting| {
