@@ -297,6 +297,6 @@ fn as_json(status: &StatusResponse) -> Object {
         .field("obstacles", &status.obstacles)
         .field("generation", status.generation)
         .field("successor_cluster_id", format!("{:x}", status.successor_cluster_id))
-        .field("watched_urls", &rival_urls(status))
+        .field("watched_urls", rival_urls(status))
         .field("next_step", &status.next_step)
 }

@@ -26,7 +26,11 @@ const RECEIVED: &str = "installed a checkpoint from a peer";
 async fn overwrite_until_log_is_cut(member: &Member, compacts: bool) {
     let connection = Connection::new(&member.endpoint(), START_LIMIT);
     let (start, first_segment) = (Instant::now(), member.files_dir().join("0000000000000001.wal"));
-    while first_segment.exists() {
+    // More rounds than the buffers of a paused member's connections hold.
+    for round in 0.. {
+        if round >= 3 && !first_segment.exists() {
+            break;
+        }
         assert!(start.elapsed() < 2 * START_LIMIT, "{} does not cut its log", member.name);
         let mut revision = 0;
         for key in 0..KEYS {

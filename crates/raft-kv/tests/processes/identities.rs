@@ -89,7 +89,10 @@ async fn connect_as_root(site: &Site, member: &Member) -> Client {
     roots.add(CertificateDer::from_pem_file(site.path("ca.crt")).unwrap()).unwrap();
     let certificate = CertificateDer::from_pem_file(site.path("client-root.crt")).unwrap();
     let key = PrivateKeyDer::from_pem_file(site.path("client-root.key")).unwrap();
-    let config = rustls::ClientConfig::builder().with_root_certificates(roots);
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let config =
+        rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let config = config.unwrap().with_root_certificates(roots);
     let config = config.with_client_auth_cert(vec![certificate], key).unwrap();
     let socket = tokio::net::TcpStream::connect(member.endpoint()).await.unwrap();
     socket.set_nodelay(true).unwrap();

@@ -41,13 +41,14 @@ pub async fn forward(service: Arc<Shared>, inbox: NodeInbox) {
 /// Reports members of other clusters at the URLs of `--join`, while this member is alone. Members that
 /// were restored without a common `--initial-cluster` would otherwise all look healthy.
 pub async fn watch_join(service: Arc<Shared>) {
-    let Some(Ok(join)) = &service.config.bootstrap.join else { return };
-    while join.request.adds {
+    let join = service.config.bootstrap.join.iter().flatten().find(|it| it.request.adds);
+    let Some(join) = join else { return };
+    loop {
         let is_alone = service.published.load().known_members.all.len() == 1;
         let urls = if is_alone { &join.urls[..] } else { &[] };
         let dialer = &service.setup.addresses.dialer;
         let found = join_all(urls.iter().map(|url| progress_at(dialer, url))).await;
-        let members = Arc::clone(&service.published.load().known_members);
+        let members = service.published.load().known_members.clone();
         let is_foreign = |id: NodeId| members.get(id).is_none() && !members.is_gone(id);
         let mut responding =
             urls.iter().zip(found).filter_map(|(url, it)| Some((url, it?.member_id)));
