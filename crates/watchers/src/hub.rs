@@ -516,6 +516,7 @@ impl Hub {
         if next.is_some() && watcher.options.progress_notify {
             stream.notified.insert(watcher.id, false);
         }
+        watcher.options.is_catching_up &= watcher.is_due();
         if watcher.is_due() {
             stream.due.push_back(number);
         } else if std::mem::take(&mut watcher.unread) == Watcher::UNREAD_MAX {

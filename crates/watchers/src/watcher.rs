@@ -48,6 +48,8 @@ pub(crate) struct Options {
     pub(crate) progress_notify: bool,
     /// Whether it begins at the compacted revision, where previous versions are not known.
     pub(crate) starts_compacted: bool,
+    /// Whether it began in the past, and has not been up to date since.
+    pub(crate) is_catching_up: bool,
     /// Changes that it needs were compacted: it must be cancelled.
     pub(crate) is_lost: bool,
 }
@@ -125,7 +127,7 @@ impl Watcher {
     ) -> Read {
         let (mut events, mut bytes, mut read_to) = (Vec::new(), 0, 0);
         let (mut cuts, mut last_event) = (Vec::new(), 0);
-        let joined_below = if self.lags() { view.revision().0 - JOINED_BEHIND_MIN } else { 0 };
+        let joined_below = self.joined_below(view);
         let (mut open, mut gap): (Option<OpenRevision>, _) = (None, (self.next, 0));
         while self.next < self.until && !self.options.is_lost {
             let (at, Some(change)) = (self.next, view.change(self.next)) else {
@@ -153,7 +155,7 @@ impl Watcher {
                     };
                     *work = work.saturating_sub(event.len() >> 10);
                     (bytes, open.bytes) = (bytes + event.len(), open.bytes + event.len());
-                    if (joined_below.max(1)..revision).contains(&last_event) {
+                    if (joined_below..revision).contains(&last_event) {
                         cuts.push(Cut { events: events.len(), revision: last_event });
                         bytes += HEAD_BYTES;
                     }
@@ -170,6 +172,15 @@ impl Watcher {
         }
         self.note_gap(&mut caches.gaps, gap, self.next);
         if self.options.is_lost { Read::Compacted } else { Read::Events(events, read_to, cuts) }
+    }
+
+    /// Returns the first revision that ends a response.
+    fn joined_below(&self, view: &View) -> i64 {
+        match self.options.is_catching_up {
+            true => i64::MAX,
+            false if self.lags() => (view.revision().0 - JOINED_BEHIND_MIN).max(1),
+            false => 1,
+        }
     }
 
     /// Goes back to the first event of a long revision. Earlier events are a response of their own.

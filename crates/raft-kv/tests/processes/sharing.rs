@@ -238,7 +238,7 @@ fn idle_connections_are_closed_before_one_that_renews_a_lease() {
 }
 
 #[test]
-fn streams_of_one_certificate_lock_out_no_other_without_users() {
+fn connections_of_one_certificate_lock_out_no_other_without_users() {
     run_alone(async {
         raise_open_file_limit();
         let mut site = Site::new(Kind::RaftKv, 1);
@@ -246,14 +246,12 @@ fn streams_of_one_certificate_lock_out_no_other_without_users() {
         site.start();
         until("it serves", async || site.client("alice").get("key").await.is_ok()).await;
         let connect = |user| Connection::secured(&site.cluster.endpoints()[0], &site.options(user));
-        let mut leaked = Vec::new();
-        while let Ok(watch) = Watch::open(&connect("alice")).await {
-            leaked.push(watch);
+        let mut idle = Vec::new();
+        for user in ["alice"; 420].into_iter().chain(["root"; 10]) {
+            idle.push(connect(user));
+            idle.last().unwrap().range(all_keys()).await.unwrap();
         }
-        assert!(leaked.len() > 300, "{}", leaked.len());
-        for _ in 0..30 {
-            leaked.push(Watch::open(&connect("root")).await.unwrap());
-        }
+        site.cluster.members[0].says("user=\"alice\"", 0).await;
     });
 }
 

@@ -8,10 +8,12 @@ use super::reads::{self, Read};
 use super::values::read_for_member;
 use super::writes::unexpected;
 use crate::base::fair_queue::Holder;
+use crate::base::fair_queue::Holder;
 use crate::base::limits::{ANSWER_PIECE_BYTES, WATCH_WORK_MAX};
 use crate::base::workers::Length;
 use crate::node::shared::Shared;
 use crate::node::threads::watching::WatchStream;
+use crate::rpc::call::audit::{Audited, OF_TASK};
 use crate::rpc::call::status;
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
@@ -23,7 +25,8 @@ use replica::{Action, Actor, ReadState, RequestKind};
 use std::future::poll_fn;
 use std::sync::Arc;
 use store::{
-    KeyValue, LeaseId, OpOutcome, Outcome, Range, Revision, SortOrder, SortTarget, Span, View,
+    Command, KeyValue, LeaseId, OpOutcome, Outcome, Range, Revision, SortOrder, SortTarget, Span,
+    TxnOutcome, View,
 };
 use tonic::Status;
 use watchers::{Next, Now, Response};
@@ -98,6 +101,18 @@ impl Shared {
         Ok(claim)
     }
 
+    async fn transact(
+        &self,
+        actor: &Actor,
+        txn: pb::TxnRequest,
+    ) -> Result<(TxnOutcome, Revision), Status> {
+        self.check_crowding(&Command::Txn(replica::txn(txn.clone())))?;
+        match self.write(actor, RequestKind::Txn, &txn).await? {
+            (Outcome::Txn(done), revision) => Ok((done, revision)),
+            (other, _) => Err(unexpected(&other)),
+        }
+    }
+
     /// Reads a key in the order of the log, behind the writes that are under way; `put` is done if it is not there.
     async fn find_claim(
         &self,
@@ -111,8 +126,7 @@ impl Shared {
             success: put.into_iter().map(|put| op(Request::RequestPut(put))).collect(),
             failure: vec![op(Request::RequestRange(get))],
         };
-        let (outcome, revision) = self.write(actor, RequestKind::Txn, &txn).await?;
-        let Outcome::Txn(done) = outcome else { return Err(unexpected(&outcome)) };
+        let (done, revision) = self.transact(actor, txn).await?;
         let found = match done.responses.into_iter().next() {
             Some(OpOutcome::Range { mut result, .. }) => result.kvs.pop(),
             _ => None,
@@ -146,8 +160,7 @@ impl Shared {
     ) -> Result<Option<Revision>, Status> {
         let compare = vec![was_created(key, created)];
         let txn = pb::TxnRequest { compare, success: vec![op(change)], failure: Vec::new() };
-        let (outcome, revision) = self.write(actor, RequestKind::Txn, &txn).await?;
-        let Outcome::Txn(done) = outcome else { return Err(unexpected(&outcome)) };
+        let (done, revision) = self.transact(actor, txn).await?;
         Ok(done.succeeded.then_some(revision))
     }
 
@@ -286,13 +299,21 @@ impl Drop for Claim {
             (Arc::clone(&self.service), self.prefix.clone(), self.key.clone());
         let (actor, created, on_drop) = (self.actor.clone(), self.created, self.on_drop);
         // If this fails the lease ends the claim, too.
-        runtime.spawn(async move {
+        let (log, user) = (self.service.setup.audit.clone(), Holder::of(&actor).user);
+        let audited: Option<Arc<Audited>> = log.as_ref().map(|_| Arc::default());
+        let release = OF_TASK.scope(audited.clone(), async move {
             match on_drop {
                 OnDrop::Keep => Ok(()),
                 OnDrop::Delete => {
                     service.change_claim(&actor, &key, created, delete(&key)).await.map(drop)
                 }
                 OnDrop::DeleteIfWaiting => service.delete_if_waiting(&actor, &prefix, &key).await,
+            }
+        });
+        runtime.spawn(async move {
+            let _ = release.await;
+            if let Some((log, effects)) = log.zip(audited.and_then(|it| it.take_effects())) {
+                log.record_own(("release", &user), None, &effects);
             }
         });
     }

@@ -34,6 +34,9 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::sync::watch;
 use tracing::debug;
 
+/// The connections without a user beyond which they are the first to be closed.
+const NEWCOMERS_MAX: usize = 8;
+
 /// A connection on its way to its network thread, with its file and its memory.
 pub type AcceptedSocket =
     (DetachedSocket, Security, Arc<ConnectionBudget>, (ConnectionPermit, Charge));
@@ -65,9 +68,14 @@ fn make_room(service: &Shared) -> bool {
     shares.note_contention(resource);
     let has_users = service.published.load().cluster.auth.is_enabled()
         || shares.largest(resource, None).is_some_and(|(it, _)| !it.holder.user.is_empty());
-    let close_anonymous =
-        || shares.largest(resource, Some(b"")).is_some_and(|(_, it)| it.revoke_some(resource));
-    shares.close_idle(None, None) || has_users && close_anonymous()
+    // Fewer may all be newcomers in their handshakes.
+    let close_anonymous = |connections_min: usize| {
+        let found = shares.largest(resource, Some(b"")).filter(|_| has_users);
+        found.is_some_and(|(pool, it)| {
+            pool.user_amount >= connections_min * CONNECTION_BYTES && it.revoke_some(resource)
+        })
+    };
+    close_anonymous(NEWCOMERS_MAX) || shares.close_idle(None, None) || close_anonymous(0)
 }
 
 /// Serves the connections that this thread is handed, until `stop` turns true.

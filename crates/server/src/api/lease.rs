@@ -77,7 +77,7 @@ impl Shared {
             let ttl = request.ttl.max(self.config.lease_ttl_min());
             let request = pb::LeaseGrantRequest { ttl, id };
             self.check(&Command::LeaseGrant(replica::lease_grant(&request)))?;
-            self.crowding.admit_grant(&caller.actor, LeaseId(id))?;
+            self.crowding.admit_grant(call.budget.account.holder().user, LeaseId(id))?;
             self.proposal(&caller.actor, RequestKind::LeaseGrant, &request.encode_to_vec())
         });
         self.propose(call, proposal, |service, outcome, revision| match outcome {

@@ -24,7 +24,13 @@ impl Shared {
     pub(super) fn check(&self, command: &Command) -> Result<(), Status> {
         let limits = Limits { txn_ops_max: self.config.txn_ops_max };
         command.check(&limits).map_err(|refusal| status::refused(&refusal))?;
-        self.crowding.check_puts(command, || self.published.load().view.clone())
+        self.check_crowding(command)
+    }
+
+    pub(super) fn check_crowding(&self, command: &Command) -> Result<(), Status> {
+        self.crowding
+            .check_puts(command)
+            .inspect_err(|_| self.setup.metrics.clients.over_quota.inc())
     }
 
     /// Refuses a kind of request that the log may not hold until all members are upgraded.

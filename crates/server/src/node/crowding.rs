@@ -10,7 +10,6 @@ use crate::node::shared::Shared;
 use crate::settings::memory::mebibytes;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use replica::Actor;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -20,6 +19,8 @@ use tracing::{info, warn};
 
 /// A team may take this many times the free space, so a lone one is stopped at four fifths of the quota.
 const FREE_FACTOR: u64 = 4;
+/// A team is never refused for less than the store divided by this.
+const SMALL_PART: u64 = 8;
 /// The shortest pause between two counts. A pause also lasts ten times as long as the count before it.
 const PAUSE: Duration = Duration::from_millis(200);
 /// The remembered grants beyond twice the existing leases from which ended ones are forgotten.
@@ -45,13 +46,11 @@ struct Refused {
 impl Crowding {
     /// Refuses a command with a put below a prefix whose history crowds the store.
     #[inline]
-    pub fn check_puts(&self, command: &Command, view: impl FnOnce() -> View) -> Result<(), Status> {
+    pub fn check_puts(&self, command: &Command) -> Result<(), Status> {
         let refused = self.refused.load();
         let Some(refused) = refused.as_ref() else { return Ok(()) };
-        let view = view();
-        let prefix_of = |key| Some(&view.quotas().nth(view.quota_of(key)?)?.0.prefix);
-        let mut prefixes = command.puts().filter_map(|put| prefix_of(&put.key));
-        prefixes.find(|it| refused.prefixes.contains(*it)).map_or(Ok(()), |prefix| {
+        let covers = |prefix: &&Bytes| command.puts().any(|put| put.key.starts_with(prefix));
+        refused.prefixes.iter().find(covers).map_or(Ok(()), |prefix| {
             Err(Status::resource_exhausted(format!(
                 "raft-kv: the history below the prefix {:?} nearly fills the store; its puts are \
                  refused until a compaction",
@@ -61,14 +60,15 @@ impl Crowding {
     }
 
     /// Notes the grant of a lease, unless the leases of its user crowd the store.
-    pub fn admit_grant(&self, actor: &Actor, lease: LeaseId) -> Result<(), Status> {
-        let Actor::User { name, .. } = actor else { return Ok(()) };
-        if self.refused.load().as_ref().is_some_and(|it| it.users.contains(name)) {
+    pub fn admit_grant(&self, user: Bytes, lease: LeaseId) -> Result<(), Status> {
+        if self.refused.load().as_ref().is_some_and(|it| it.users.contains(&user)) {
             return Err(Status::resource_exhausted(
                 "raft-kv: the leases of this user nearly fill the store; revoke some, or let them expire",
             ));
         }
-        self.grants().entry(name.clone()).or_default().push(lease);
+        if !user.is_empty() {
+            self.grants().entry(user).or_default().push(lease);
+        }
         Ok(())
     }
 
@@ -83,8 +83,12 @@ impl Crowding {
             !leases.is_empty()
         });
         // A store that is full for another reason refuses everybody, with etcd's error.
-        let is_crowding = |bytes: u64| bytes > bytes_max.max(view.size() / 8);
-        let has_too_many = |leases: &[LeaseId]| is_crowding(leases.len() as u64 * LEASE_OVERHEAD);
+        let bytes_max = bytes_max.max(view.size() / SMALL_PART);
+        // Other members and earlier starts have granted leases too, perhaps to the same user.
+        let do_leases_crowd = view.lease_count() as u64 * LEASE_OVERHEAD > bytes_max;
+        let has_too_many = |leases: &[LeaseId]| {
+            do_leases_crowd && leases.len() as u64 * LEASE_OVERHEAD > free / SMALL_PART
+        };
         let users = grants.iter().filter(|it| has_too_many(it.1)).map(|it| it.0.clone()).collect();
         for (user, mut leases) in grants {
             let mut all = self.grants();
@@ -92,11 +96,7 @@ impl Crowding {
             leases.append(newer);
             *newer = leases;
         }
-        let may_crowd = view.size() > bytes_max && view.quotas().next().is_some();
-        let histories = if may_crowd { view.history_by_quota() } else { Vec::new() };
-        let prefixes = (view.quotas().zip(histories))
-            .filter(|((quota, _), history)| !quota.prefix.is_empty() && is_crowding(*history));
-        Refused { prefixes: prefixes.map(|((quota, _), _)| quota.prefix.clone()).collect(), users }
+        Refused { prefixes: crowding_prefixes(view, bytes_max), users }
     }
 
     fn publish(&self, refused: Refused, free: u64) {
@@ -122,6 +122,28 @@ impl Crowding {
     fn grants(&self) -> MutexGuard<'_, Grants> {
         self.grants.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns the prefixes with more history than this. That of a small one counts for the quota around it.
+fn crowding_prefixes(view: &View, bytes_max: u64) -> BTreeSet<Bytes> {
+    let prefixes = Vec::from_iter(view.quotas().map(|(quota, _)| &quota.prefix));
+    if view.size() <= bytes_max || prefixes.is_empty() {
+        return BTreeSet::new();
+    }
+    let (mut histories, mut crowding) = (view.history_by_quota(), BTreeSet::new());
+    for (place, prefix) in prefixes.into_iter().enumerate().rev() {
+        let (history, Some((_, shorter))) = (histories[place], prefix.split_last()) else {
+            continue;
+        };
+        if history > bytes_max {
+            crowding.insert(prefix.clone());
+        } else if let Some(outer) =
+            view.quota_of(shorter).filter(|_| history <= view.size() / SMALL_PART)
+        {
+            histories[outer] += history;
+        }
+    }
+    crowding
 }
 
 /// Keeps the refused teams current.

@@ -45,14 +45,14 @@ impl Revocations {
         // A root cannot revoke itself, and may share its serial number with a certificate that it has revoked.
         let bundled = authorities.fields().filter(|it| it.subject != it.issuer);
         let chain = with_issuers(sent.iter().collect(), bundled.collect());
-        for certificate in &chain {
+        for (place, certificate) in chain.iter().enumerate() {
             let Certificate { subject, serial, .. } = certificate;
             let is_ca = chain.iter().any(|it| it.issuer == *subject);
             let applies = |list: &str| {
                 let above = with_issuers(vec![certificate], chain.clone());
                 let is_known = is_ca && names(list, subject)
                     || authorities.fields().any(|it| names(list, &it.subject));
-                !is_known || above.iter().any(|it| names(list, &it.issuer))
+                !is_known && place < sent.len() || above.iter().any(|it| names(list, &it.issuer))
             };
             if self.0.iter().any(|(list, serials)| serials.contains(serial) && applies(list)) {
                 let serial: String = serial.iter().map(|byte| format!("{byte:02X}")).collect();

@@ -125,7 +125,11 @@ fn audit_expiries(replica: &Replica, service: &Shared) {
     for (lease, revision) in
         Vec::from_iter(replica.last_expired().take(new as usize)).into_iter().rev()
     {
-        log.record_expiry(lease, &Effects::of_revision(revision, &service.published.load().view));
+        log.record_own(
+            ("expiry", b""),
+            Some(lease),
+            &Effects::of_revision(revision, &service.published.load().view),
+        );
     }
 }
 

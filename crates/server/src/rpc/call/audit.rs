@@ -72,7 +72,8 @@ impl Audited {
         }
     }
 
-    pub(super) fn take_effects(&self) -> Option<Effects> {
+    /// Returns the effects of the writes so far.
+    pub fn take_effects(&self) -> Option<Effects> {
         self.effects.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }
@@ -146,11 +147,17 @@ impl AuditLog {
         self.queue.push(line.as_bytes());
     }
 
-    /// Queues the record of a lease that has expired, which has the same fields as that of a call.
-    pub fn record_expiry(&self, lease: LeaseId, effects: &Effects) {
+    /// Queues the record of a change that the member has made outside a call, with the same fields.
+    pub fn record_own(
+        &self,
+        (method, user): (&str, &[u8]),
+        lease: Option<LeaseId>,
+        effects: &Effects,
+    ) {
         let mut line = begin_record();
-        line.push_str(r#","user":"","address":"local","method":"expiry","keys":[]"#);
-        _ = write!(line, ",\"lease\":\"{:x}\"", lease.0);
+        put_text(&mut line, "user", user);
+        line.extend([r#","address":"local","method":""#, method, r#"","keys":[]"#]);
+        line.extend(lease.map(|id| format!(",\"lease\":\"{:x}\"", id.0)));
         put_effects(&mut line, effects);
         line.push_str(",\"result\":\"OK\"}\n");
         self.queue.push(line.as_bytes());

@@ -22,6 +22,8 @@ pub struct Table {
     dropped: u128,
     /// Those of them that have a malformed name.
     malformed: u128,
+    /// The entries that are an `:authority`, dropped or not.
+    authorities: u128,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,6 +45,7 @@ struct Field {
     index: usize,
     number_bytes: usize,
     bytes: usize,
+    is_authority: bool,
     verdict: Verdict,
 }
 
@@ -61,6 +64,7 @@ impl Table {
             if field.prefix == 6 {
                 self.dropped = self.dropped << 1 | u128::from(is_dropped);
                 self.malformed = self.malformed << 1 | u128::from(is_reset);
+                self.authorities = self.authorities << 1 | u128::from(field.is_authority);
             }
             let mut end = taken + field.bytes;
             if let Verdict::Substitute(at) = field.verdict {
@@ -94,12 +98,13 @@ impl Table {
             _ => (4, true),
         };
         let (index, number_bytes) = number(bytes, prefix)?;
+        let (is_authority, verdict) = (index == AUTHORITY_INDEX && prefix != 5, Verdict::Keep);
         let mut field =
-            Field { prefix, index, number_bytes, bytes: number_bytes, verdict: Verdict::Keep };
-        let mut is_authority = index == AUTHORITY_INDEX && prefix != 5;
-        if index >= NEWEST_INDEX && prefix != 5 && self.dropped != 0 {
+            Field { prefix, index, number_bytes, bytes: number_bytes, is_authority, verdict };
+        if index >= NEWEST_INDEX && prefix != 5 && (is_literal || self.dropped != 0) {
             let bit = 1 << (index - NEWEST_INDEX).min(127);
             field.index -= (self.dropped & (bit - 1)).count_ones() as usize;
+            field.is_authority = is_literal && self.authorities & bit != 0;
             if self.dropped & bit != 0 {
                 field.verdict =
                     if self.malformed & bit != 0 { Verdict::Reset } else { Verdict::Drop };
@@ -109,7 +114,7 @@ impl Table {
             let name = Text::read(bytes, &mut field.bytes)?;
             if name.bytes.is_empty() || !name.all(is_of_name) {
                 match &name.decode()[..] {
-                    b":authority" => is_authority = true,
+                    b":authority" => field.is_authority = true,
                     b":method" | b":path" | b":scheme" => {}
                     _ => field.verdict = Verdict::Reset,
                 }
@@ -117,7 +122,7 @@ impl Table {
         }
         let at = field.bytes;
         let value = if is_literal { Text::read(bytes, &mut field.bytes)? } else { Text::default() };
-        if is_authority && Authority::try_from(value.decode()).is_err() {
+        if field.is_authority && Authority::try_from(value.decode()).is_err() {
             field.verdict = Verdict::Drop;
         } else if field.verdict == Verdict::Keep && !value.all(is_of_value) {
             field.verdict = Verdict::Substitute(at);
