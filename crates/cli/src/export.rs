@@ -147,13 +147,17 @@ fn read_failure(error: Error, revision: i64) -> Failure {
 }
 
 /// Appends a key with its value as text. An object stands for a value that is binary or has a lease, and
-/// keeps a key that is named `key` from looking like an entry of the other form.
+/// keeps a key that is named `key` or `code` from looking like an entry of the other form, or an error.
 fn push_readable(text: &mut String, kv: &KeyValue) -> Result<(), Failure> {
     let key = str::from_utf8(&kv.key).map_err(|_| {
         Failure::error(format!("the key {} is not text; omit --readable", quote(&kv.key)))
     })?;
     let mut value = match str::from_utf8(&kv.value) {
-        Ok(value) if kv.lease == 0 && key != "key" => json!(value),
+        Ok(value)
+            if kv.lease == 0 && !["key", "code"].iter().any(|it| key.eq_ignore_ascii_case(it)) =>
+        {
+            json!(value)
+        }
         Ok(value) => json!({"text": value}),
         Err(_) => json!({"base64": BASE64_STANDARD.encode(&kv.value)}),
     };

@@ -107,7 +107,7 @@ impl Import {
         let check = |file: KeyFile| match file.mistyped().filter(|_| !self.binary) {
             None => Ok(file),
             Some(entry) => Err(format!(
-                "values are in base64, so that of {} would be the bytes {}. To type values, edit the \
+                "keys and values are in base64, so this would write {} = {}. To type text, edit the \
                  output of `export --readable`; to write these bytes, add --binary",
                 quote(&entry.key),
                 quote(&entry.value)

@@ -54,12 +54,12 @@ fn check_reservation(report: &HealthReport, id: u64) -> Result<(), Failure> {
         _ if report.reserved == id || !member(id).is_some_and(|it| it.can_stop) => return Ok(()),
         Some(other) => format!("another caller is stopping {}", other.name),
         None => format!(
-            "not all members have confirmed it, or one runs an older release: {}",
+            "another caller has reserved it, or not all members have confirmed it: {}",
             report.summary
         ),
     };
     Err(Failure::error(format!("the stop cannot be reserved, because {why}"))
-        .with_hint("Retry later."))
+        .with_hint("Retry later. While members of release 0.2.0 run, omit --reserve."))
 }
 
 /// Finds a member by id or name. An id comes before a name that looks like it.

@@ -127,6 +127,11 @@ fn failure_to_fence(following: &Following, rival: &Rival, error: &Error) -> Opti
         Cause::NoResponse | Cause::Standby => false,
     };
     may_serve.then(|| {
+        let error = if rival.cluster == GONE {
+            "it is a new cluster".to_owned()
+        } else {
+            error.to_string()
+        };
         format!(
             "a server at an earlier primary's address may accept writes, and cannot be fenced: \
              {error}. Run `raft-kv follow fence` there, or else {} here",

@@ -33,7 +33,7 @@ pub(super) struct Entry {
     pub(super) key: Bytes,
     pub(super) value: Bytes,
     pub(super) had_lease: bool,
-    /// Whether the value is binary, and its base64 is a number or a word, such as `6379` or `true`.
+    /// Whether the key or the value seems to be text in the place of base64, such as `6379` or `true`.
     looks_typed: bool,
     /// The entry's position in the text, in bytes.
     offset: usize,
@@ -80,6 +80,17 @@ impl KeyFile {
     }
 }
 
+/// Returns whether base64 is more likely a number, a word or a path than these bytes.
+fn is_typed(base64: &str, bytes: &[u8]) -> bool {
+    let all = |is_letter: fn(&u8) -> bool| {
+        base64.bytes().all(|it| it.is_ascii_digit() || it == b'/' || is_letter(&it))
+    };
+    match str::from_utf8(bytes) {
+        Ok(text) => !text.is_ascii() && all(|_| false),
+        Err(_) => all(u8::is_ascii_lowercase) || all(u8::is_ascii_uppercase),
+    }
+}
+
 fn syntax_fault(error: &serde_json::Error) -> String {
     let message = error.to_string();
     let cause = match error.is_eof() {
@@ -111,7 +122,15 @@ impl<'a> Source<'a> {
             fields.get("kvs").map_or(Ok(()), |kvs| self.list(kvs, entries))?;
             return Ok(fields.get("more").is_some_and(|it| it.get() == "true"));
         }
-        if pairs.iter().any(|(name, value)| name == "key" && value.get().starts_with('"')) {
+        let has = |wanted: &str| {
+            pairs.iter().any(|(name, value)| {
+                name.eq_ignore_ascii_case(wanted) && !value.get().starts_with('{')
+            })
+        };
+        if has("code") && (has("message") || has("error")) {
+            return Err(self.fault(root, "this is an error response; export the keys again"));
+        }
+        if has("key") {
             entries.push(self.entry(root)?);
         } else {
             for (key, value) in pairs {
@@ -139,10 +158,10 @@ impl<'a> Source<'a> {
             let id = raw.get().trim_matches('"').parse::<f64>().ok().filter(|it| it.fract() == 0.0);
             id.ok_or_else(|| self.fault(raw, "\"lease\" is not an integer"))
         })?;
-        let typed = fields.get("value").map_or("", |raw| raw.get().trim_matches('"')).bytes();
-        let looks_typed = str::from_utf8(&value).is_err()
-            && (typed.clone().all(|it| it.is_ascii_digit())
-                || typed.clone().all(|it| it.is_ascii_lowercase()));
+        let is_typed = |name, bytes| {
+            fields.get(name).is_some_and(|raw| is_typed(raw.get().trim_matches('"'), bytes))
+        };
+        let looks_typed = is_typed("key", &key) || is_typed("value", &value);
         Ok(Entry { key, value, had_lease: lease != 0.0, looks_typed, offset: self.offset(kv) })
     }
 
@@ -164,7 +183,9 @@ impl<'a> Source<'a> {
             (None, Some(raw)) => self.base64("base64", raw)?,
             _ => return Err(self.fault(raw, "expected either \"text\" or \"base64\"")),
         };
-        let had_lease = fields.get("lease").is_some_and(|it| it.get() != "false");
+        let had_lease = fields.get("lease").map_or(Ok(false), |raw| {
+            raw.get().parse().map_err(|_| self.fault(raw, "\"lease\" is not true or false"))
+        })?;
         Ok(Entry {
             key: key.into(),
             value,
@@ -280,6 +301,15 @@ mod tests {
             assert_eq!(found, [(&b"a"[..], &b"6379"[..], false), (b"b", b"", true)], "{text}");
         }
         assert!(KeyFile::parse("key\nvalue\n").err().unwrap().contains("snapshot restore"));
+        for text in [r#"{"code":11,"message":"compacted"}"#, r#"{"Key":"YQ==","Value":"Yg=="}"#] {
+            assert!(KeyFile::parse(text).is_err(), "{text}");
+        }
+        for (value, is_typed) in
+            [("3600", true), ("INFO", true), ("db01", true), ("w6k=", false), ("eHl6", false)]
+        {
+            let file = KeyFile::parse(&format!(r#"{{"key":"YQ==","value":"{value}"}}"#)).unwrap();
+            assert_eq!(file.mistyped().is_some(), is_typed, "{value}");
+        }
     }
 
     #[test]

@@ -97,7 +97,7 @@ impl<'a> CalendarTime<'a> {
 pub(super) fn normalized(text: &str) -> String {
     // JavaScript adds the zone's name, and Windows puts an offset in parentheses.
     let text = match text.split_once(" (") {
-        Some((time, name)) if name.ends_with(" Time)") => time,
+        Some((time, name)) if name.ends_with(" Time)") && time.contains(" GMT") => time,
         _ => text,
     };
     let words = text.split_whitespace().map(|word| word.trim_matches(['[', ']', '(', ')']));

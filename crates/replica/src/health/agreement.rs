@@ -22,7 +22,7 @@ pub struct Retention {
 pub(crate) struct Agreement {
     /// Kept while a peer is down, because an expired backup does not return with it.
     declared: BTreeMap<NodeId, Declared>,
-    /// The seconds by which each connected peer is ahead, and the tick since which that is too much.
+    /// The seconds by which each peer was last ahead, and the tick since which that is too much.
     offsets: BTreeMap<NodeId, (i64, Option<u64>)>,
 }
 
@@ -36,21 +36,27 @@ impl Agreement {
         now: u64,
     ) {
         self.declared.insert(peer, declared);
-        let since = self.offsets.remove(&peer).and_then(|(_, since)| since).unwrap_or(now);
         if theirs > 0 && own > 0 {
+            let offset = theirs.wrapping_sub(own).cast_signed();
+            // This member's own clock may have stepped, which outdates the offsets of silent peers too.
+            if self.offsets.get(&peer).is_some_and(|it| it.0.abs_diff(offset) >= SKEW_SECONDS_MIN) {
+                self.offsets.clear();
+            }
+            let since = self.offsets.get(&peer).and_then(|it| it.1).unwrap_or(now);
             let since = (theirs.abs_diff(own) >= SKEW_SECONDS_MIN).then_some(since);
-            self.offsets.insert(peer, (theirs.wrapping_sub(own).cast_signed(), since));
+            self.offsets.insert(peer, (offset, since));
         }
     }
 
-    /// Forgets the settings of peers that are gone, and the clocks of those that are silent.
-    pub(crate) fn retain(
-        &mut self,
-        is_member: impl Fn(NodeId) -> bool,
-        is_heard: impl Fn(NodeId) -> bool,
-    ) {
+    /// Forgets the peers that are gone.
+    pub(crate) fn retain(&mut self, is_member: impl Fn(NodeId) -> bool) {
         self.declared.retain(|id, _| is_member(*id));
-        self.offsets.retain(|id, _| is_heard(*id));
+        self.offsets.retain(|id, _| is_member(*id));
+    }
+
+    /// Returns whether a peer has declared its settings since this member's start.
+    pub(crate) fn knows(&self, peer: NodeId) -> bool {
+        self.declared.contains_key(&peer)
     }
 
     /// Returns the longest retention of any member.
@@ -72,15 +78,15 @@ impl Agreement {
         2 * self.lasting_offsets(now, times).filter(|it| *it != 0).count() > self.offsets.len()
     }
 
-    /// Converts a second of this member's clock to that of the majority.
-    pub(crate) fn correct(&self, second: u64, now: u64, times: Times) -> u64 {
-        if second == 0 || !self.is_clock_different(now, times) {
-            return second;
+    /// Returns the seconds by which the majority's clocks are ahead of this member's.
+    pub(crate) fn clock_offset(&self, now: u64, times: Times) -> i64 {
+        if !self.is_clock_different(now, times) {
+            return 0;
         }
         let mut all: Vec<i64> = self.lasting_offsets(now, times).chain([0]).collect();
         all.sort_unstable();
         // Of two medians, the one that is nearer to this member's own clock.
-        second.saturating_add_signed(0.clamp(all[(all.len() - 1) / 2], all[all.len() / 2]))
+        0.clamp(all[(all.len() - 1) / 2], all[all.len() / 2])
     }
 
     /// Yields 0 for a difference that may still be the delay of a message.
@@ -105,7 +111,7 @@ mod tests {
             for (id, second) in (1..).zip(peers) {
                 agreement.note(NodeId(id), Declared::default(), [*second, 100], 0);
             }
-            (agreement.is_clock_different(ticks, times), agreement.correct(100, ticks, times))
+            (agreement.is_clock_different(ticks, times), 100 + agreement.clock_offset(ticks, times))
         };
         let later = times.timeout + 1;
         assert_eq!(verdict(&[115, 116], times.timeout), (false, 100));

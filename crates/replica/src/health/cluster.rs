@@ -18,6 +18,8 @@ pub struct Observations {
     pub membership: Membership,
     /// The longest retention of any member's backup, which is the one that applies.
     pub retention: crate::Retention,
+    /// The seconds by which the majority's clocks are ahead of the observer's.
+    pub clock_offset: i64,
 }
 
 impl Observations {

@@ -2,7 +2,7 @@
 
 use super::Replica;
 use crate::health::Times;
-use crate::health::agreement::Agreement;
+use crate::health::agreement::{Agreement, Retention};
 use crate::health::cluster::{ClusterHealth, Observations, judge_cluster};
 use crate::health::disk_speed::DiskSpeed;
 use crate::health::impairment::{Impairment, Impairments};
@@ -95,8 +95,8 @@ impl Health {
     }
 
     /// Converts a second of this member's clock to that of the majority.
-    pub(super) fn agreed_second(&self, second: u64, now: u64) -> u64 {
-        self.agreement.correct(second, now, self.times)
+    pub(super) fn agreed_second(&self, second: u64) -> u64 {
+        if second == 0 { 0 } else { second.saturating_add_signed(self.seen.clock_offset) }
     }
 
     /// Discards a peer's vitals, because its process may have ended.
@@ -184,7 +184,7 @@ impl Replica {
         self.health.peers.retain(|_, (at, _)| now - *at <= times.timeout);
         let mut agreement = std::mem::take(&mut self.health.agreement);
         let is_member = |id| !self.known_members().removed.contains(&id);
-        agreement.retain(is_member, |id| self.health.peers.contains_key(&id));
+        agreement.retain(is_member);
         self.health.agreement = agreement;
         self.observe(outbox);
         let peers = self.health.peers.iter().filter(|_| leads);
@@ -282,11 +282,21 @@ impl Replica {
             let sent = || Vitals { second: self.time_records.next_second, ..own.clone() };
             outbox.peers.extend(receivers.map(|peer| (peer, PeerMessage::Vitals(sent()))));
         }
-        let retention = self.health.agreement.retention(declared.retention);
-        let seen = Observations { own, peers, membership: self.membership().clone(), retention };
+        let (membership, retention) = (self.membership().clone(), self.longest_retention());
+        let clock_offset = self.health.agreement.clock_offset(now, self.health.times);
+        let seen = Observations { own, peers, membership, retention, clock_offset };
         if seen != *self.health.seen {
             (self.health.seen, self.published) = (Arc::new(seen), None);
         }
+    }
+
+    /// A voter that this member has not heard since its start may keep everything.
+    fn longest_retention(&self) -> Retention {
+        let Health { agreement, declared, .. } = &self.health;
+        let longest = agreement.retention(declared.retention);
+        let knows_all =
+            self.membership().voters().all(|id| id == self.context.id || agreement.knows(id));
+        if knows_all { longest } else { Retention { seconds: u64::MAX, ..longest } }
     }
 
     fn has(&self, impairment: Impairment) -> bool {

@@ -33,7 +33,7 @@ impl Replica {
     pub(super) fn date_applied(&mut self) {
         let (applied, records) = (self.context.state.applied(), &mut self.time_records);
         if applied.index.0 > records.dated.index && self.context.leads(applied.term) {
-            let second = self.health.agreed_second(records.next_second, self.context.now);
+            let second = self.health.agreed_second(records.next_second);
             let revision = self.context.state.revision().0;
             records.dated = TimeRecord { second, revision, index: applied.index.0, archived: 0 };
         }
@@ -54,7 +54,7 @@ impl Replica {
             return;
         }
         let record = TimeRecord {
-            second: self.health.agreed_second(second, context.now),
+            second: self.health.agreed_second(second),
             revision: context.state.revision().0,
             index: applied.index.0,
             archived: archived.0,

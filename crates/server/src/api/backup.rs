@@ -9,7 +9,6 @@ use proto::backup as pb;
 use replica::{Action, Actor, FeatureLevel, TimeSample};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::SystemTime;
 use tonic::Status;
 
 /// The candidates for a time that an error names. Clients limit the length of its text.
@@ -60,8 +59,10 @@ impl Shared {
     pub fn coverage(&self) -> pb::CoverageResponse {
         let (upload, mut response) = (self.upload_status(), pb::CoverageResponse::default());
         let status = self.backup_status(&upload);
-        let second =
-            unix_second().saturating_sub(upload.complete_at.map_or(0, |at| at.elapsed().as_secs()));
+        let second = self
+            .agreed_time()
+            .as_secs()
+            .saturating_sub(upload.complete_at.map_or(0, |at| at.elapsed().as_secs()));
         response.newest = (upload.revision.0 > 0)
             .then(|| archived(Bound { index: upload.index, revision: upload.revision, second }));
         (response.status, response.oldest) = (Some(status), upload.oldest.map(archived));
@@ -170,16 +171,16 @@ impl Shared {
         self: Arc<Self>,
         pb::RevisionAtRequest { second }: pb::RevisionAtRequest,
     ) -> Result<pb::RevisionAtResponse, Status> {
-        if second > unix_second() {
+        if second > self.agreed_time().as_secs() {
             return Err(Status::invalid_argument(
                 "the time is in the future of the member's clock",
             ));
         }
         self.read_barrier().await?;
         let times = &self.published.load().cluster.times;
-        let candidates = times.at(second, unix_second());
+        let candidates = times.at(second, self.agreed_time().as_secs());
         // The second candidate has only a later time, because its leader stopped before recording it.
-        let has_undated_writes = matches!(candidates[..], [known, undated] if known.second < second && (second + 1..=unix_second()).contains(&undated.second));
+        let has_undated_writes = matches!(candidates[..], [known, undated] if known.second < second && (second + 1..=self.agreed_time().as_secs()).contains(&undated.second));
         if candidates.len() > 1 && !has_undated_writes {
             let describe =
                 |it: &TimeSample| format!("revision {} ({})", it.revision, format_time(it.second));
@@ -230,8 +231,4 @@ fn archived(bound: Bound) -> pb::ArchivedState {
     let mut state = pb::ArchivedState::default();
     (state.revision, state.second) = (bound.revision.0, bound.second);
     state
-}
-
-fn unix_second() -> u64 {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
 }

@@ -22,7 +22,7 @@ impl Drop for Claim {
 
 impl Shared {
     /// Tests the cluster, and reserves the stop of a member if it can stop. Returns the result of the
-    /// test, and the member whose stop is reserved.
+    /// test, and the member whose stop is reserved; none if another caller has reserved the same one.
     pub(super) async fn reserve(self: Arc<Self>, member: NodeId) -> (Index, Option<NodeId>) {
         let wanted = Reservation { member, is_granted: false };
         let mut earlier = None;
@@ -32,8 +32,10 @@ impl Shared {
             earlier.is_none()
         });
         if let Some(earlier) = earlier {
-            let is_decided = earlier.is_granted || earlier.member != member;
-            return (self.test_cluster(None).await, is_decided.then_some(earlier.member));
+            return (
+                self.test_cluster(None).await,
+                Some(earlier.member).filter(|it| *it != member),
+            );
         }
         let (claim, deadline) = (Claim(Arc::clone(&self)), Instant::now() + VERIFY_TIMEOUT);
         let until = async |holds: &(dyn Fn(&ReadState) -> bool + Sync)| {
@@ -46,13 +48,10 @@ impl Shared {
         let since = self.test_cluster(None).await;
         let own = self.published.load().status.id;
         let may_withdraw = |(id, it): (NodeId, Reservation)| id > own && !it.is_granted;
-        until(&|state| {
-            rivals(state, member).next().is_none() || !rivals(state, member).all(may_withdraw)
-        })
-        .await;
+        until(&|state| rivals(state).next().is_none() || !rivals(state).all(may_withdraw)).await;
         let state = self.published.load_full();
-        if let Some((_, rival)) = rivals(&state, member).next() {
-            return (since, Some(rival.member));
+        if let Some((_, rival)) = rivals(&state).next() {
+            return (since, Some(rival.member).filter(|it| *it != member));
         }
         if !is_announced || !is_safe(&state, since, member) {
             return (since, None);
@@ -64,11 +63,9 @@ impl Shared {
     }
 }
 
-/// Yields the peers that claim the stop of another member.
-fn rivals(state: &ReadState, member: NodeId) -> impl Iterator<Item = (NodeId, Reservation)> {
-    let peers = state.health.peers.iter();
-    let claims = peers.filter_map(|(id, it)| Some((*id, it.as_ref()?.declared.reservation?)));
-    claims.filter(move |(_, it)| it.member != member)
+/// Yields the claims of the peers.
+fn rivals(state: &ReadState) -> impl Iterator<Item = (NodeId, Reservation)> {
+    state.health.peers.iter().filter_map(|(id, it)| Some((*id, it.as_ref()?.declared.reservation?)))
 }
 
 /// Returns whether the member can stop, and no claim can be hidden from this one.

@@ -7,6 +7,7 @@ use crate::node::space::alarm_type;
 use raft::{Index, NodeId};
 use replica::{Ailment, ClusterHealth, Impairment, ReadState};
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 use tracing::{info, warn};
 
 /// The words for an ailment or an impairment.
@@ -78,6 +79,13 @@ pub fn describe_impairment(impairment: Impairment) -> Description {
 }
 
 impl Shared {
+    /// Returns the Unix time by the clocks of the majority.
+    pub fn agreed_time(&self) -> Duration {
+        let own = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let second = own.as_secs().saturating_add_signed(self.published.load().health.clock_offset);
+        Duration::new(second, own.subsec_nanos())
+    }
+
     /// Returns this member's verdict on itself.
     pub fn ailment(&self) -> Option<Ailment> {
         self.published.load().health.own.ailment
