@@ -14,6 +14,7 @@ SYNCS = 'etcd_disk_wal_fsync_duration_seconds_bucket{le="%s"}'
 PINGS = 'etcd_network_peer_round_trip_time_seconds_bucket{To="b",le="%s"}'
 BACKUP = 'raftkv_backup_state{state="%s"}'
 FOLLOW = 'raftkv_follow_state{state="%s"}'
+IMPAIRMENT = 'raftkv_impairment{impairment="%s"}'
 FOLLOW_STATES = ("primary", "copying", "following", "broken", "promoting", "promoted", "fenced")
 
 # Selectors without the job, and their samples in promtool's notation, one for each minute. A number
@@ -165,6 +166,11 @@ CASES: dict[str, tuple[int, list[Series], list[Series]]] = {
         10,
         [{"raftkv_values_lost": 1}],
         [{"raftkv_values_lost": 0}, {"raftkv_values_lost": "0x6 1x3"}],
+    ),
+    "MembersDisagree": (
+        20,
+        [{IMPAIRMENT % "clock_differs": 1}, {IMPAIRMENT % "retention_differs": 1}],
+        [{IMPAIRMENT % "disk_slow": 1}, {IMPAIRMENT % "clock_differs": "0x10 1x9"}],
     ),
     "CheckpointsFailing": (
         30,

@@ -334,10 +334,7 @@ impl Replica {
             }
             Input::Persisted(ticket) => self.on_persisted(ticket),
             Input::Fetched(fetch, entries) => self.on_fetched(fetch, entries),
-            Input::Defragment { request } => {
-                self.context.invariants.taken += 1;
-                self.checkpoints.reclaiming.push(request);
-            }
+            Input::Defragment { request } => self.on_defragment(request),
             Input::Resized { space, admitted_bytes_max } => self.resize(space, admitted_bytes_max),
             Input::DiskSpace(space) => self.on_disk_space(space),
             Input::DiskProbed(took) => self.health.disk_speed.note(took),
@@ -351,6 +348,11 @@ impl Replica {
             Input::Transfer { request, to } => self.on_transfer(request, to, outbox),
             Input::Cancel(request) => _ = self.cancelled.insert(request),
         }
+    }
+
+    fn on_defragment(&mut self, request: RequestId) {
+        self.context.invariants.taken += 1;
+        self.checkpoints.reclaiming.push(request);
     }
 
     fn on_persisted(&mut self, ticket: Ticket) {

@@ -236,6 +236,7 @@ impl Hub {
             fragment: request.fragment,
             progress_notify: request.progress_notify,
             starts_compacted: start == view.compacted(),
+            is_catching_up: is_past,
             is_lost: is_past && start < view.compacted(),
         };
         self.bytes += WATCHER_BYTES + range.len();

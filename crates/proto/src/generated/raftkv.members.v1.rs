@@ -33,7 +33,7 @@ pub struct HealthReport {
     #[prost(message, repeated, tag = "5")]
     pub members: ::prost::alloc::vec::Vec<MemberHealth>,
     /// In the response to a request with `reserves`: the member whose stop is
-    /// reserved. It is 0 if none is, and another one if that came first.
+    /// reserved. It is another one if that came first, and otherwise 0 on a refusal.
     #[prost(uint64, tag = "6")]
     pub reserved: u64,
 }

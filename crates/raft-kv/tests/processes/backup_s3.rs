@@ -61,6 +61,10 @@ fn invalid_variables_are_named_at_startup_without_their_values() {
             assert!(member.log().contains(&error), "{}", member.log());
             assert!(!format!("{output:?}{}", member.log()).contains(SECRET));
         }
+        let uri = format!("http://127.0.0.1:{}/", server.port);
+        let without_token = (server.archive().with_credentials_from(server.port))
+            .with_variable("AWS_CONTAINER_CREDENTIALS_FULL_URI", &uri);
+        assert_prints(&without_token.command("list").await, false, &["_TOKEN_FILE"]);
         let unused = server.archive().with_variable("AWS_SESSION_TOKEN", "");
         assert!(unused.with_variable("AWS_PAGER", "\n").histories().await.is_empty());
     });

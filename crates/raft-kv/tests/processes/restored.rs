@@ -198,12 +198,13 @@ fn second_restore_of_the_same_state_wins_over_a_member_of_the_first() {
         cluster.wait_until_serving().await;
         put(&connect(&cluster.members[2]), "bad", 1).await.unwrap();
         cluster.members[..2].iter_mut().for_each(Member::kill);
-        cluster.members[2].says("this member is unhealthy", cluster.members[2].log().len()).await;
+        let status = async || crate::support::kv::status(&cluster.members[2].endpoint()).await;
+        until("m3 has no leader", async || status().await.is_some_and(|it| it.leader == 0)).await;
 
         let logged = cluster.members[0].log().len();
         cluster.members[0].flags.push("--force-new-cluster".to_owned());
         restore(&mut cluster.members[0], &words);
-        cluster.members[0].says("knows a later log", logged).await;
+        cluster.members[0].says("already been bootstrapped", logged).await;
         restore(&mut cluster.members[1], &words);
         wait_until_member_serves(&mut cluster.members[0]).await;
         assert_eq!(connect(&cluster.members[0]).range(all_keys()).await.unwrap().count, 0);

@@ -54,7 +54,7 @@ pub enum ForeignLog {
     AloneAgain(NodeId),
     /// The two logs have committed different entries.
     OtherHistory(NodeId),
-    /// The peer knows a later log of this member, which has a quorum nevertheless.
+    /// The peer knows a later log of this member, which has a quorum nevertheless, or has just been restored.
     KnowsLaterLog(NodeId),
 }
 

@@ -8,7 +8,6 @@ use super::reads::{self, Read};
 use super::values::read_for_member;
 use super::writes::unexpected;
 use crate::base::fair_queue::Holder;
-use crate::base::fair_queue::Holder;
 use crate::base::limits::{ANSWER_PIECE_BYTES, WATCH_WORK_MAX};
 use crate::base::workers::Length;
 use crate::node::shared::Shared;

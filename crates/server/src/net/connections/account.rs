@@ -28,7 +28,7 @@ pub enum Priority {
 pub(super) enum Activity {
     Idle,
     Calls,
-    /// It renews leases, and so may hold a lock.
+    /// A stream renews leases, so the client may hold a lock.
     Renewals,
 }
 

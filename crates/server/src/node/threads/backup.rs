@@ -13,7 +13,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 use std::{fs, io};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
@@ -126,7 +126,7 @@ impl archive::Member for Member {
     }
 
     fn unix_time(&self) -> Duration {
-        SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
+        self.service.agreed_time()
     }
 
     fn report(&self, status: &UploadStatus) {

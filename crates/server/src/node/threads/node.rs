@@ -8,7 +8,6 @@
 
 use crate::base::cluster::label;
 use crate::base::limits::RETENTION_CHECKS;
-use crate::base::metrics::Metrics;
 use crate::base::os::service_manager::Watchdog;
 use crate::node::exit::Exit;
 use crate::node::peers::Outgoing;
@@ -108,8 +107,7 @@ pub async fn run(
         permits.clear();
         let now = Instant::now();
         ports.watchdog.note_turn(now - started);
-        audit_expiries(event_loop.replica(), &ports.service);
-        measure_turn(&metrics, &event_loop, began, now.into_std());
+        measure_turn(&ports.service, &event_loop, began, now.into_std());
         note_leader(event_loop.replica(), &ports, &mut leader);
         let longest = event_loop.longest_turn().as_micros() as u64;
         ports.service.longest_turn.store(longest, Ordering::Relaxed);
@@ -117,11 +115,10 @@ pub async fn run(
     while let Some(NodeMessage::Event(..)) = inbox.recv().await {}
 }
 
-/// Records the leases that have expired in a turn. The metric has not counted them yet.
-fn audit_expiries(replica: &Replica, service: &Shared) {
+/// Records the leases that have expired after so many.
+fn audit_expiries(replica: &Replica, service: &Shared, counted: u64) {
     let Some(log) = &service.setup.audit else { return };
-    let new =
-        replica.expired_leases().saturating_sub(service.setup.metrics.node.expired_leases.get());
+    let new = replica.expired_leases().saturating_sub(counted);
     for (lease, revision) in
         Vec::from_iter(replica.last_expired().take(new as usize)).into_iter().rev()
     {
@@ -133,13 +130,14 @@ fn audit_expiries(replica: &Replica, service: &Shared) {
     }
 }
 
-/// Updates the metrics and the stalls after a turn.
+/// Updates the metrics, the stalls and the audit log after a turn.
 fn measure_turn(
-    metrics: &Metrics,
+    service: &Shared,
     event_loop: &EventLoop,
     began: std::time::Instant,
     now: std::time::Instant,
 ) {
+    let metrics = &service.setup.metrics;
     let (replica, stalls, metrics) = (event_loop.replica(), &metrics.stalls, &metrics.node);
     if !event_loop.has_work() && !replica.is_apply_paused() {
         stalls.apply.end(now);
@@ -153,6 +151,7 @@ fn measure_turn(
     metrics.pending_writes.set(replica.pending_writes() as i64);
     metrics.admitted_bytes.store(replica.admitted_bytes(), Ordering::Relaxed);
     let counted = metrics.expired_leases.get();
+    audit_expiries(replica, service, counted);
     metrics.expired_leases.inc_by(replica.expired_leases().saturating_sub(counted));
 }
 

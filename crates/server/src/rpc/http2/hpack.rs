@@ -20,7 +20,7 @@ const SUBSTITUTE: &[u8] = b"\x01_";
 #[derive(Default)]
 pub struct Table {
     dropped: u128,
-    /// Those of them that have a malformed name.
+    /// The dropped entries that have a malformed name.
     malformed: u128,
     /// The entries that are an `:authority`, dropped or not.
     authorities: u128,
@@ -31,9 +31,9 @@ enum Verdict {
     Keep,
     /// Keep the field, with [`SUBSTITUTE`] in place of the string that begins at this offset.
     Substitute(usize),
-    /// It is an invalid `:authority`.
+    /// For an invalid `:authority`.
     Drop,
-    /// Its name is malformed, and may be meant as that of a token.
+    /// For a malformed name, which may be meant as that of a token.
     Reset,
 }
 
