@@ -45,6 +45,10 @@ test("standby shows its state and a lost source, and a promotion moves the card 
   follow(standby, "promote", "--yes");
   await seeNo(page, ".card h2", "Following");
   await page.goto(`${primary.members[0].url}/ui/`);
+  await see(page, ".facts", /StateFollowing.*RelayOn/);
+
+  follow(standby, "fence", "--yes");
+  await page.goto(`${standby.members[0].url}/ui/`);
   await see(page, ".card", /StateFenced.*serves only snapshots and followers/);
 });
 

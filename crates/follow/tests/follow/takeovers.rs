@@ -44,6 +44,25 @@ fn takeover_during_a_second_copy_keeps_the_last_whole_state() {
     reached.require(&["takeover during a second copy", "takeover needs several entries"]);
 }
 
+#[test]
+fn fence_for_the_lost_source_that_arrives_after_following_resumed_is_lifted() {
+    for seed in seeds(3) {
+        run(seed, RELEASES[(seed % 3) as usize], &mut Reached::default(), async |world| {
+            world.start_follower();
+            world.until_current().await;
+            world.inject(Fault::SourceRestart, 30_000);
+            world.order(world.any_member(), Order::TakeOver).await.unwrap().unwrap();
+            let fence = world.follower().following().next_attempt();
+            world.go_back();
+            world.inject(Fault::SourceRestart, 0);
+            world.order(world.any_member(), Order::Resume).await.unwrap().unwrap();
+            world.set_fence(fence, true);
+            world.settle().await;
+            assert!(world.source.borrow().fences().is_empty());
+        });
+    }
+}
+
 /// Waits until the second copy has so many entries and keys, or until the follower is current.
 async fn until_copied(world: &World, entries_min: u64, keys_min: u64) {
     let (entries, last) = (Cell::new(0), world.source.borrow().machine.revision());

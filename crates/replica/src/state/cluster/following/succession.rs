@@ -53,6 +53,7 @@ impl Following {
 
     pub(super) fn start(&mut self, start: &Start, store: &mut Store, auth: &Auth) -> bool {
         let is_changing = matches!(self.phase(), Phase::Promoting | Phase::TakingOver);
+        let (had_taken_over, first_attempt) = (self.was_source_lost, self.first_attempt);
         match start.attach {
             _ if is_changing => return false,
             None if self.counterpart() == 0 => return false,
@@ -69,6 +70,11 @@ impl Following {
             }
             Some(ref attach) if !self.attach(attach, store, auth) => return false,
             Some(_) => {}
+        }
+        if had_taken_over && start.attach.is_some() {
+            // As primary it fenced its rivals with the id of the next attempt. Such a fence may still
+            // arrive at the new source, and is lifted only if that attempt counts as given up.
+            (self.0.first_attempt, self.0.attempts) = (first_attempt, self.attempts + 1);
         }
         let kept = if start.attach.is_some() { 0 } else { self.0.generation };
         self.0.generation = start.generation.max(kept);
