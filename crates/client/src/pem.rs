@@ -4,6 +4,8 @@
 
 use rustls::pki_types::pem::{Error, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 /// The paths at which operating systems keep their CA bundle.
@@ -15,19 +17,32 @@ const SYSTEM_BUNDLES: [&str; 5] = [
     "/usr/local/share/certs/ca-root-nss.crt",
 ];
 
+/// The directories whose files Go trusts beside that bundle.
+const SYSTEM_DIRECTORIES: &str = "/etc/ssl/certs:/etc/pki/tls/certs";
+
+fn variable(name: &str) -> Option<OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
+}
+
 /// Returns the path of the system's CA bundle. `SSL_CERT_FILE` overrides it, unless it is empty.
 pub fn system_bundle() -> Option<PathBuf> {
-    let named = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty());
+    let named = variable("SSL_CERT_FILE");
     let usual = || SYSTEM_BUNDLES.iter().map(PathBuf::from).find(|path| path.is_file());
     named.map(PathBuf::from).or_else(usual)
 }
 
-/// Returns the certificates in the directories of `SSL_CERT_DIR`, which Go trusts beside that bundle.
+/// Returns the certificates in the directories of `SSL_CERT_DIR`, or else in the system's. Unlike Go,
+/// it leaves out the system's if `SSL_CERT_FILE` is set, which may be meant to exclude public CAs.
 pub fn directory_certificates() -> Vec<CertificateDer<'static>> {
-    let directories = std::env::var_os("SSL_CERT_DIR").unwrap_or_default();
+    let usual = || variable("SSL_CERT_FILE").is_none().then(|| SYSTEM_DIRECTORIES.into());
+    let directories = variable("SSL_CERT_DIR").or_else(usual).unwrap_or_default();
     let entries = std::env::split_paths(&directories).flat_map(std::fs::read_dir).flatten();
-    let files = entries.flatten().map(|entry| entry.path()).filter(|path| path.is_file());
-    files.flat_map(std::fs::read).flat_map(|file| sections(&file)).flatten().collect()
+    // Most entries are links to the same files.
+    let mut files: BTreeSet<PathBuf> =
+        entries.flatten().flat_map(|entry| entry.path().canonicalize()).collect();
+    let bundle = system_bundle().and_then(|path| path.canonicalize().ok());
+    files.retain(|path| path.is_file() && Some(path) != bundle.as_ref());
+    files.iter().flat_map(std::fs::read).flat_map(|file| sections(&file)).flatten().collect()
 }
 
 /// Returns a file's text without byte order marks, carriage returns and indentation.

@@ -9,6 +9,7 @@
 //! **Never**: does IO, or knows HTTP.
 
 mod duplicates;
+mod line_breaks;
 mod rpc;
 mod splitter;
 mod writer;

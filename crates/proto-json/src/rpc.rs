@@ -1,6 +1,7 @@
 //! The message types of an RPC, and the conversion of its requests.
 
 use crate::duplicates::NoDuplicates;
+use crate::line_breaks;
 use prost::Message as _;
 use prost_reflect::{
     DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, MethodDescriptor,
@@ -44,10 +45,23 @@ impl Rpc {
         let options = DeserializeOptions::new().deny_unknown_fields(false);
         let mut parser = Deserializer::from_slice(json);
         let message =
-            DynamicMessage::deserialize_with_options(self.0.input(), &mut parser, &options)?;
-        parser.end()?;
+            match DynamicMessage::deserialize_with_options(self.0.input(), &mut parser, &options) {
+                Ok(message) => parser.end().map(|()| message)?,
+                // The first error has the position.
+                Err(error) => self.without_line_breaks(json, &options).ok_or(error)?,
+            };
         NoDuplicates(self.0.input()).deserialize(&mut Deserializer::from_slice(json))?;
         Ok(message.encode_to_vec())
+    }
+
+    fn without_line_breaks(
+        &self,
+        json: &[u8],
+        options: &DeserializeOptions,
+    ) -> Option<DynamicMessage> {
+        let mut value = serde_json::from_slice(json).ok()?;
+        line_breaks::remove(&mut value, &self.0.input());
+        DynamicMessage::deserialize_with_options(self.0.input(), value, options).ok()
     }
 
     pub(crate) fn response(&self) -> MessageDescriptor {
@@ -72,6 +86,7 @@ mod tests {
             RangeRequest { key, range_end, limit: 10, sort_order: 2, ..RangeRequest::default() };
         for json in [
             r#"{"key":"+/8=","range_end":"Yg==","limit":"10","sort_order":"DESCEND"}"#,
+            r#"{"key":"+/\r\n8=","rangeEnd":"Yg==\n","limit":10,"sort_order":2}"#,
             r#"{"key":"-_8","rangeEnd":"Yg","limit":1e1,"sortOrder":2,"revision":null}"#,
             r#"{"key":"+/8","range_end":"Yg","limit":10,"sort_order":2,"sort_target":"X","x":[{}]}"#,
         ] {
@@ -83,6 +98,8 @@ mod tests {
     fn wrong_types_and_repeated_fields_are_errors() {
         for json in [
             r#"{"key":"!"}"#,
+            r#"{"key":"YQ==\n"} x"#,
+            r#"{"key":"YQ==\n","key":"Yg=="}"#,
             r#"{"limit":""}"#,
             r#"{"limit":1.5}"#,
             r#"{"keys_only":"true"}"#,

@@ -182,6 +182,9 @@ impl Hub {
                 })
             }
             RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id }) => {
+                if stream.forget_compacted(watch_id) {
+                    return Some(canceled(watch_id, now.header));
+                }
                 let watcher = *stream.watchers.get(&watch_id)?;
                 Some(self.cancel(watcher, now.header))
             }
@@ -301,12 +304,7 @@ impl Hub {
         stream.watchers.remove(&watcher.id);
         stream.notified.remove(&watcher.id);
         stream.future.remove(&(watcher.start, number));
-        pb::WatchResponse {
-            header: Some(header),
-            watch_id: watcher.id,
-            canceled: true,
-            ..pb::WatchResponse::default()
-        }
+        canceled(watcher.id, header)
     }
 
     fn remove(&mut self, number: u32) -> Option<Watcher> {
@@ -530,6 +528,9 @@ impl Hub {
     fn cancel_compacted(&mut self, number: u32, now: &Now<'_>) -> pb::WatchResponse {
         let header = pb::ResponseHeader { revision: 0, ..now.header };
         let compact_revision = now.view.compacted();
+        let watcher = self.watchers.get(number).expect("the watcher of a stream is there");
+        let stream = self.streams.get_mut(watcher.stream).expect("a watcher has a stream");
+        stream.note_compacted(watcher.id);
         pb::WatchResponse { compact_revision, ..self.cancel(number, header) }
     }
 }
@@ -538,4 +539,8 @@ impl Hub {
 fn response(watch_id: i64, revision: i64, now: &Now<'_>) -> pb::WatchResponse {
     let header = pb::ResponseHeader { revision, ..now.header };
     pb::WatchResponse { header: Some(header), watch_id, ..pb::WatchResponse::default() }
+}
+
+fn canceled(watch_id: i64, header: pb::ResponseHeader) -> pb::WatchResponse {
+    pb::WatchResponse { header: Some(header), watch_id, canceled: true, ..Default::default() }
 }

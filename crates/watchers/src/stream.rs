@@ -4,6 +4,9 @@ use crate::watcher::Watcher;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 
+/// The watchers, cancelled by a compaction, for which a stream still responds to a cancel request.
+const COMPACTED_IDS_MAX: usize = 64;
+
 /// The watchers of a stream, and what its client has still to be told.
 #[derive(Debug, Default)]
 pub(crate) struct Stream {
@@ -23,13 +26,31 @@ pub(crate) struct Stream {
     pub(crate) progress_wanted: Option<i64>,
     /// Watchers that had to begin later when they were created, by the revision from which on they want changes.
     pub(crate) future: BTreeSet<(i64, u32)>,
+    /// The ids of the last watchers that a compaction has cancelled, and their client has not.
+    compacted: VecDeque<i64>,
     /// Whether somebody waits until there is something to be told.
     pub(crate) is_waiting: bool,
 }
 
 impl Stream {
+    /// Remembers a watcher that a compaction has cancelled. etcd responds to its client's cancel
+    /// request once more, and a client may wait for that.
+    pub(crate) fn note_compacted(&mut self, id: i64) {
+        if self.compacted.len() == COMPACTED_IDS_MAX {
+            self.compacted.pop_front();
+        }
+        self.compacted.push_back(id);
+    }
+
+    /// Forgets such a watcher. Returns whether it was known.
+    pub(crate) fn forget_compacted(&mut self, id: i64) -> bool {
+        let place = self.compacted.iter().position(|it| *it == id);
+        place.and_then(|place| self.compacted.remove(place)).is_some()
+    }
+
     /// Adds a watcher, while the store is at this revision.
     pub(crate) fn add(&mut self, watcher: &Watcher, number: u32, revision: i64) {
+        self.forget_compacted(watcher.id);
         self.watchers.insert(watcher.id, number);
         if watcher.options.progress_notify {
             self.notified.insert(watcher.id, true);

@@ -208,6 +208,11 @@ fn options_double_slashes_and_the_pages_of_the_peer_port_are_as_in_etcd() {
         }
         assert_eq!(http.get("//health?serializable=true").0, 307);
         assert!(http.head.contains("location: /health?serializable=true\r\n"), "{}", http.head);
+        http.headers += "Connection: close\r\n";
+        http.send("GET /version", "");
+        let response = std::io::read_to_string(&mut http.socket).unwrap();
+        assert!(response.contains("\r\nContent-Length: "), "{response}");
+        let mut http = Http::new(&member.endpoint());
 
         let id: u64 = http.ok("/v3/cluster/member/list", "{}")["members"][0]["ID"]
             .as_str()

@@ -31,6 +31,8 @@ struct Watched {
 struct Client {
     id: StreamId,
     watched: BTreeMap<i64, Watched>,
+    /// Watchers that a compaction has cancelled, and the client has not.
+    compacted: Vec<i64>,
     /// Whether it takes responses now.
     reads: bool,
     fragmented: Option<i64>,
@@ -64,8 +66,13 @@ impl World {
             long_bytes: random.below(300) as usize,
         };
         let mut hub = Hub::new(limits);
-        let client =
-            |_| Client { id: hub.open(), watched: BTreeMap::new(), reads: true, fragmented: None };
+        let client = |_| Client {
+            id: hub.open(),
+            watched: BTreeMap::new(),
+            compacted: Vec::new(),
+            reads: true,
+            fragmented: None,
+        };
         let clients = (0..1 + random.below(4)).map(client).collect();
         let (store, model, is_sweep_patient) = (Store::new(), Model::new(), random.one_in(3));
         let (changes, cancelled, events) = (Vec::new(), 0, 0);
@@ -178,7 +185,10 @@ impl World {
         let watch_id = self.random.below(9) as i64;
         let request = RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id });
         let answer = self.request(client, request);
-        assert_eq!(answer.is_some(), self.clients[client].watched.remove(&watch_id).is_some());
+        let Client { watched, compacted, .. } = &mut self.clients[client];
+        let is_known = watched.remove(&watch_id).is_some() || compacted.contains(&watch_id);
+        compacted.retain(|id| *id != watch_id);
+        assert_eq!(answer.is_some(), is_known);
         if let Some(answer) = answer {
             assert!(answer.canceled && answer.watch_id == watch_id && answer.compact_revision == 0);
         }
@@ -201,7 +211,7 @@ impl World {
     }
 
     fn check(&mut self, client: usize, response: pb::WatchResponse) {
-        let Client { watched, fragmented, .. } = &mut self.clients[client];
+        let Client { watched, compacted, fragmented, .. } = &mut self.clients[client];
         let revision = response.header.unwrap().revision;
         if response.watch_id == -1 {
             assert!(response.events.is_empty() && fragmented.is_none());
@@ -227,6 +237,7 @@ impl World {
             assert!(one.told + 1 < response.compact_revision);
             self.cancelled += 1;
             watched.remove(&response.watch_id);
+            compacted.push(response.watch_id);
             return;
         }
         self.events += response.events.len();

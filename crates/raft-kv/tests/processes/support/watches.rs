@@ -220,14 +220,9 @@ impl Pair {
             return Ok(true);
         }
         self.answer().await?;
-        // etcd keeps the id until the client cancels the watcher, too, and answers that once more. Ours has forgotten it.
+        // Both respond once more when the client cancels the watcher, too.
         self.send(&cancel(id));
-        for stream in [&mut self.ours, &mut self.theirs] {
-            if stream.kind == Kind::Etcd {
-                let again = stream.answer().await?;
-                assert!(again.canceled && again.watch_id == id, "{again:?}");
-            }
-        }
+        self.answer().await?;
         Ok(false)
     }
 

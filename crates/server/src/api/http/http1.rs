@@ -108,6 +108,8 @@ async fn serve<F: Future<Output = Response<Body>>>(
         .timer(TokioTimer::new())
         .header_read_timeout(idle_max)
         .max_buf_size(HTTP1_HEAD_BYTES_MAX);
+    // Hand-written clients search for `Content-Length` as Go spells it.
+    builder.title_case_headers(true);
     // A probe may close its half of the connection after its request, and is answered all the same.
     builder.half_close(true);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service));
