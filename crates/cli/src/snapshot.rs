@@ -1,5 +1,6 @@
 //! The command `snapshot save`.
 
+use crate::stdio::print_error;
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
@@ -23,6 +24,8 @@ use crate::signals::Signals;
 const FIRST_PART_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum number of blobs between the network and the disk. Each has 32 KiB.
 const QUEUED_BLOBS_MAX: usize = 256;
+/// The time for listing the quotas and rates.
+const LISTS_TIMEOUT: Duration = Duration::from_secs(2);
 /// A database is a multiple of this length, in bytes.
 const SECTOR_BYTES: u64 = 512;
 /// A snapshot holds all values and password hashes.
@@ -72,8 +75,22 @@ async fn save(session: &Session, path: &Path, timeout: Option<Duration>) -> Resu
     })?;
     writer.await.map_err(io::Error::other).flatten().map_err(failed)?;
     part.rename(path).map_err(failed)?;
+    warn_of_team_limits(&client).await;
     session.print(format!("Snapshot saved at {}\n", path.display()))?;
     if version.is_empty() { Ok(()) } else { session.print(format!("Server version {version}\n")) }
+}
+
+/// Warns of the settings that etcd's format cannot hold. A cluster that does not list them has none,
+/// or is etcd.
+async fn warn_of_team_limits(client: &Client) {
+    let lists = async { tokio::join!(client.quota_list(), client.rates_list()) };
+    let Ok((quotas, rates)) = tokio::time::timeout(LISTS_TIMEOUT, lists).await else { return };
+    if quotas.is_ok_and(|it| !it.is_empty()) || rates.is_ok_and(|it| !it.is_empty()) {
+        print_error(
+            "Warning: a snapshot has neither quotas nor rates. Keep the output of `raft-kv quota \
+             list` and `raft-kv user limit`, and set them again after a restore.",
+        );
+    }
 }
 
 /// Passes all blobs to the writer, or stops when that has failed. Returns the server's version.

@@ -52,6 +52,14 @@ fn quota_refuses_growth_of_its_prefix_only_and_survives_a_restore() {
         let before = lists(&cluster).await;
         assert!(before.contains("\"bytes\":4000") && before.contains(":500"), "{before}");
 
+        let save =
+            format!("--user=root:{PASSWORD} snapshot save {}/s.db", cluster.folder().display());
+        let endpoint = cluster.members[0].endpoint();
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_raft-kv"));
+        let saved =
+            command.args(["--endpoints", &endpoint]).args(save.split(' ')).output().unwrap();
+        assert_prints(&saved, true, &["neither quotas nor rates"]);
+
         until_archived(&cluster, 5, &format!("--user=root:{PASSWORD}")).await;
         cluster.members.iter_mut().for_each(Member::kill);
         for member in &cluster.members {
