@@ -43,13 +43,15 @@ pub struct Pieces {
 impl Pieces {
     /// Creates an empty message, whose pieces hold about `bytes_max` of memory at most.
     pub fn new(bytes_max: usize) -> Pieces {
-        let (complete, last) = Default::default();
-        Pieces {
-            piece_bytes: (bytes_max / 2).clamp(1, PIECE_BYTES),
-            complete,
-            last,
-            owns_values: false,
-        }
+        let (piece_bytes, complete, last) = Default::default();
+        let mut pieces = Pieces { piece_bytes, complete, last, owns_values: false };
+        pieces.set_bytes_max(bytes_max);
+        pieces
+    }
+
+    /// Changes that size for the pieces that follow.
+    pub fn set_bytes_max(&mut self, bytes_max: usize) {
+        self.piece_bytes = (bytes_max / 2).clamp(1, PIECE_BYTES);
     }
 
     /// Appends the fields of a message.

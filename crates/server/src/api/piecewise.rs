@@ -8,7 +8,7 @@ use super::parts::{self, Measured};
 use super::range_pages::page_keys;
 use super::reads::{Read, estimate};
 use super::values::read_for;
-use crate::base::limits::HELD_KEYS_MIN;
+use crate::base::limits::{ANSWER_PIECE_BYTES, HELD_KEYS_MIN};
 use crate::base::workers::Length;
 use crate::node::shared::Shared;
 use crate::rpc::call::{Call, Responses, status};
@@ -160,7 +160,7 @@ fn unread_cost(outcome: &LazyOutcome) -> (Length, usize) {
 
 async fn send(
     measured: Measured,
-    piece_bytes: usize,
+    mut piece_bytes: usize,
     responses: &mut Responses,
 ) -> Result<(), Status> {
     responses.start_message(measured.len).await?;
@@ -173,6 +173,12 @@ async fn send(
             let page = read_for(responses, page).await.map_err(status::unreadable)?;
             parts::encode_keys(&mut pieces, field, page);
             send_complete(&mut pieces, responses).await?;
+            // Small pieces cost several times the CPU time, so they end with the shortage.
+            if piece_bytes < ANSWER_PIECE_BYTES {
+                piece_bytes = responses.result_piece_bytes();
+                responses.set_result(measured.held_bytes, piece_bytes);
+                pieces.set_bytes_max(piece_bytes);
+            }
         }
         send_complete(&mut pieces, responses).await?;
     }

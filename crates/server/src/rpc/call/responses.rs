@@ -216,10 +216,7 @@ impl Responses {
     /// Waits for the memory of a long response: its pieces, and so many bytes of keys beside them.
     /// Returns the size of a piece. The memory stays charged until the call ends.
     pub async fn hold_result(&mut self, bytes: usize) -> usize {
-        let is_ample =
-            self.budget.is_ample_for(Resource::Results, PIECES_HELD * ANSWER_PIECE_BYTES);
-        let piece_bytes =
-            if is_ample { self.budget.piece_bytes(self.resource()) } else { SMALL_PIECE_BYTES };
+        let piece_bytes = self.result_piece_bytes();
         let bytes = bytes + PIECES_HELD * piece_bytes;
         // A call that holds some already must not wait for more, or such calls would block each other.
         match &mut self.result {
@@ -230,6 +227,13 @@ impl Responses {
             }
         }
         piece_bytes
+    }
+
+    /// Returns the size of a piece that the budgets allow that response now.
+    pub fn result_piece_bytes(&self) -> usize {
+        let is_ample =
+            self.budget.is_ample_for(Resource::Results, PIECES_HELD * ANSWER_PIECE_BYTES);
+        if is_ample { self.budget.piece_bytes(self.resource()) } else { SMALL_PIECE_BYTES }
     }
 
     /// Corrects the memory of that response, once its keys are found.
