@@ -8,6 +8,7 @@
 //! | `RAFT_KV_SMALL_DISK` | an empty, mounted file system of a few hundred MiB |
 
 mod mixes;
+mod teams;
 
 use std::fs::File;
 use std::io::Write as _;

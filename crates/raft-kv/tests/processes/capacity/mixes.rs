@@ -1,14 +1,16 @@
 //! Many clients at once, of all kinds: the member's peak memory stays below its limit.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use raft_kv_client::Get;
 use serde_json::{Value, json};
 use splitmix64::SplitMix64;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
+use tokio_rustls::TlsConnector;
 
 use super::{LIMIT, MIB, path_from, start};
 use crate::support::archive::connect;
@@ -18,11 +20,31 @@ use crate::support::store::{grant, load, put, until};
 use crate::support::{count_from_env, http2, print_note, raise_open_file_limit, run_alone, seed};
 
 /// The time for which each mix runs.
-const MIX_TIME: Duration = Duration::from_secs(8);
-const KEYS: usize = 315_000;
+pub(super) const MIX_TIME: Duration = Duration::from_secs(8);
+pub(super) const KEYS: usize = 315_000;
 
 /// A call: its method below `/`, its path below `/v3/` unless it has none, and its request.
 type Call = (&'static str, &'static str, Value);
+
+/// How the clients of a mix reach the member, and who they are.
+#[derive(Default)]
+pub(super) struct Caller {
+    pub(super) endpoint: String,
+    pub(super) token: Option<String>,
+    pub(super) tls: Option<TlsConnector>,
+}
+
+trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
+
+impl Caller {
+    async fn connect(&self) -> Option<Box<dyn Socket>> {
+        let socket = TcpStream::connect(&self.endpoint).await.ok()?;
+        let Some(tls) = &self.tls else { return Some(Box::new(socket)) };
+        let host = socket.peer_addr().ok()?.ip();
+        Some(Box::new(tls.connect(host.into(), socket).await.ok()?))
+    }
+}
 
 /// Returns the costliest requests of the RPCs. Left out are those that change members, authentication or
 /// following, and the changes of roles and users, for which `UserAdd` stands.
@@ -89,10 +111,10 @@ fn calls(random: &mut SplitMix64) -> Vec<Call> {
 }
 
 /// Repeats a request of the gateway, and pauses before each read of the response.
-async fn over_http(endpoint: String, request: Bytes, pause: Duration) -> Option<()> {
+async fn over_http(caller: Arc<Caller>, request: Bytes, pause: Duration) -> Option<()> {
     let mut buffer = vec![0; 16 << 10];
     loop {
-        let mut socket = TcpStream::connect(&endpoint).await.ok()?;
+        let mut socket = caller.connect().await?;
         socket.write_all(&request).await.ok()?;
         tokio::time::sleep(pause).await;
         while socket.read(&mut buffer).await.ok()? > 0 {
@@ -103,11 +125,11 @@ async fn over_http(endpoint: String, request: Bytes, pause: Duration) -> Option<
 
 /// Does the same over gRPC, with several calls at a time.
 async fn over_grpc(
-    endpoint: String,
+    caller: Arc<Caller>,
     (path, message, calls): (String, Bytes, usize),
     pause: Duration,
 ) -> Option<()> {
-    let socket = TcpStream::connect(&endpoint).await.ok()?;
+    let socket = caller.connect().await?;
     let mut builder = h2::client::Builder::new();
     builder.initial_window_size(256 << 10).initial_connection_window_size(256 << 10);
     let (mut sender, connection) = builder.handshake::<_, Bytes>(socket).await.ok()?;
@@ -115,7 +137,10 @@ async fn over_grpc(
     tasks.spawn(async { connection.await.ok() });
     loop {
         while tasks.len() <= calls {
-            let request = http::Request::post(format!("http://{endpoint}{path}"));
+            let mut request = http::Request::post(format!("http://{}{path}", caller.endpoint));
+            if let Some(token) = &caller.token {
+                request = request.header("token", token);
+            }
             let request = request.header("content-type", "application/grpc").body(()).unwrap();
             sender = sender.ready().await.ok()?;
             let (response, mut body) = sender.send_request(request, false).ok()?;
@@ -134,8 +159,8 @@ async fn over_grpc(
 }
 
 /// Starts a random group of clients that all make the same call, and describes it.
-fn start_group(
-    endpoint: &str,
+pub(super) fn start_group(
+    caller: &Arc<Caller>,
     random: &mut SplitMix64,
     clients: &mut JoinSet<Option<()>>,
 ) -> String {
@@ -150,15 +175,17 @@ fn start_group(
         "POST /v3/{route} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {}",
         json.len()
     );
-    let text = Bytes::from(format!("{head}\r\n\r\n{json}"));
+    let token =
+        caller.token.as_ref().map(|it| format!("\r\nAuthorization: {it}")).unwrap_or_default();
+    let text = Bytes::from(format!("{head}{token}\r\n\r\n{json}"));
     // A stream of renewals fills the windows of both directions.
     let copies = if route.ends_with("keepalive") { 100_000 } else { 1 };
     let framed = Bytes::from(http2::framed(0, &message).repeat(copies));
     for _ in 0..connections {
         match is_http {
-            true => clients.spawn(over_http(endpoint.to_owned(), text.clone(), pause)),
+            true => clients.spawn(over_http(Arc::clone(caller), text.clone(), pause)),
             false => clients.spawn(over_grpc(
-                endpoint.to_owned(),
+                Arc::clone(caller),
                 (path.clone(), framed.clone(), calls),
                 pause,
             )),
@@ -189,9 +216,10 @@ fn memory_stays_below_its_limit_under_random_mixes() {
         // Short values take four fifths of the store's memory, and long ones overflow the cache.
         load(&connection, KEYS, if seed % 2 == 1 { 500 } else { 2000 }, 1).await;
         put(&connection, "large", 1_400_000).await.unwrap();
+        let caller = Arc::new(Caller { endpoint: member.endpoint(), ..Caller::default() });
         for _ in 0..count_from_env("RAFT_KV_MIXES", 20) {
             let mut clients = JoinSet::new();
-            let groups = [(); 4].map(|()| start_group(&member.endpoint(), random, &mut clients));
+            let groups = [(); 4].map(|()| start_group(&caller, random, &mut clients));
             tokio::time::sleep(MIX_TIME).await;
             clients.shutdown().await;
             until("it accepts a put", async || put(&connection, "k", 1).await.is_ok()).await;
