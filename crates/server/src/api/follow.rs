@@ -3,8 +3,8 @@
 use super::row::{Rpc, Rule};
 use crate::base::limits::FOLLOW_RESPONSE_INTERVAL;
 use crate::net::connections::account::Priority;
+use crate::node::following::thread::Job;
 use crate::node::shared::{Needs, Shared};
-use crate::node::threads::following::Job;
 use crate::rpc::call::audit::Kind;
 use crate::rpc::call::{Requests, Responses, decode, status};
 use proto::follow as pb;

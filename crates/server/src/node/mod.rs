@@ -10,6 +10,5 @@ pub mod peers;
 pub mod resources;
 pub mod setup;
 pub mod shared;
-pub mod source;
 pub mod space;
 pub mod threads;

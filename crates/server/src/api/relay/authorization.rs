@@ -4,8 +4,8 @@
 use crate::api::kv::steps;
 use crate::api::row::Rule;
 use crate::base::limits::{GUARD_RIGHTS_TIMEOUT, TXN_STEPS_DECODED_MAX};
+use crate::node::following::source::{Authentication, Freshness, allow_lease_keys, lease_ids};
 use crate::node::shared::Shared;
-use crate::node::source::{Authentication, Freshness, allow_lease_keys, lease_ids};
 use crate::rpc::call::{Method, decode, status};
 use bytes::Bytes;
 use prost::Message;

@@ -7,8 +7,8 @@
 use super::Target;
 use super::authorization::authorized;
 use crate::base::limits::TOKEN_BYTES_MAX;
+use crate::node::following::source::{Authentication, Credentials, Freshness, INVALID_TOKEN};
 use crate::node::shared::Shared;
-use crate::node::source::{Authentication, Credentials, Freshness, INVALID_TOKEN};
 use crate::rpc::auth::TOKEN_SEPARATOR;
 use crate::rpc::call::{self, Caller, status};
 use bytes::Bytes;

@@ -12,8 +12,10 @@ use crate::base::limits::{
 };
 use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::shares::Resource;
+use crate::node::following::source::{
+    FollowHost, SourceConnection, SourceRequests, SourceResponses,
+};
 use crate::node::shared::{Needs, Shared};
-use crate::node::source::{FollowHost, SourceConnection, SourceRequests, SourceResponses};
 use crate::rpc::call::{Caller, Origin, Requests, Responses, StreamingCall, decode, status};
 use bytes::Bytes;
 use prost::Message as _;

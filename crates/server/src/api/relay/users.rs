@@ -7,8 +7,8 @@
 
 use super::Target;
 use super::credentials::Relayed;
+use crate::node::following::source::{Credentials, SourceConnection, require_root};
 use crate::node::shared::Shared;
-use crate::node::source::{Credentials, SourceConnection, require_root};
 use crate::rpc::call::status;
 use follow::{Kind, Source};
 use proto::etcdserverpb::AlarmType;

@@ -5,7 +5,6 @@ mod checkpoint_pacer;
 pub mod checkpoints;
 pub mod compaction_hashes;
 pub mod disk;
-pub mod following;
 pub mod inbox;
 pub mod node;
 pub mod pending_requests;

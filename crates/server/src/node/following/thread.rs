@@ -2,8 +2,8 @@
 //! operators' requests about them.
 
 use crate::base::limits::FOLLOW_PROGRESS_INTERVAL;
+use crate::node::following::source::FollowHost;
 use crate::node::shared::Shared;
-use crate::node::source::FollowHost;
 use crate::node::threads::pending_requests::{self, PendingHandle};
 use follow::{Error, Member as _};
 use proto::follow::{RunRequest, RunResponse};

@@ -1,0 +1,7 @@
+//! This member's part in following another cluster.
+
+mod serving;
+pub mod source;
+pub mod thread;
+
+pub use serving::Continuity;
