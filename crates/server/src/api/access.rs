@@ -50,11 +50,14 @@ impl Shared {
         if rule == Rule::Open || !state.cluster.auth.is_enabled() {
             return Ok(());
         }
-        let actor = self.identifier.identify((&caller.client, caller.token()), &state.cluster.auth);
+        let actor = self
+            .access
+            .identifier()
+            .identify((&caller.client, caller.token()), &state.cluster.auth);
         // Such a stream uses this actor only to attribute its load.
         caller.actor = if rule == Rule::EachRequest { actor.unwrap_or_default() } else { actor? };
         if let Actor::User { name, .. } = &caller.actor {
-            caller.rate = self.rates.of(name, &self.published);
+            caller.rate = self.access.rates().of(name, &self.published);
         }
         if rule == Rule::Admin {
             authorize(&state, &caller.actor, Action::Administer)
@@ -85,8 +88,10 @@ impl Shared {
 
     /// Identifies the client of a stream.
     pub(super) async fn identify(&self, credentials: &ClientCredentials) -> Result<Actor, Status> {
-        self.confirmed(|state| self.identifier.identify(credentials.parts(), &state.cluster.auth))
-            .await
+        self.confirmed(|state| {
+            self.access.identifier().identify(credentials.parts(), &state.cluster.auth)
+        })
+        .await
     }
 
     /// Decides whether an actor may renew or revoke a lease.

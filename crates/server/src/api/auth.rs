@@ -4,7 +4,7 @@ use super::access::authorize;
 use super::row::{Rpc, Rule};
 use super::subjects;
 use crate::base::fair_queue::Holder;
-use crate::base::limits::{FAILED_LOGIN_LINES_MAX, RECORDED_KEY_BYTES};
+use crate::base::limits::RECORDED_KEY_BYTES;
 use crate::base::logging::{SECURITY, key_text};
 use crate::node::shared::Shared;
 use crate::node::threads::pending_requests::submit_and_wait;
@@ -161,8 +161,7 @@ impl Served {
         if result
             .as_ref()
             .is_err_and(|error| wrong.iter().any(|it| it.message() == error.message()))
-            && let Some(not_logged) =
-                self.service.failed_logins.count(Instant::now(), FAILED_LOGIN_LINES_MAX)
+            && let Some(not_logged) = self.service.access.count_failed_login()
         {
             warn!(target: SECURITY, name, client = %self.client, not_logged, "login failed: wrong name or password");
         }
@@ -202,7 +201,7 @@ impl Served {
         // The name is only claimed, so wrong passwords for it must not delay its own hosts.
         let host = self.client.address.map(|it| format!("@{}", it.ip())).unwrap_or_default();
         let holder = Holder { user: format!("{name}{host}").into(), client: self.client.address };
-        if !self.service.passwords.verify(holder, password, hash.clone()).await? {
+        if !self.service.access.passwords().verify(holder, password, hash.clone()).await? {
             return Err(status::authentication_failed());
         }
         // The newest revision, so that a JWT is not old on arrival after a long wait for bcrypt.
@@ -214,7 +213,7 @@ impl Served {
             return Err(status::authentication_failed());
         }
         let header = Some(self.service.header_of(&state));
-        let token = self.service.identifier.issue(&name, &state.cluster.auth)?;
+        let token = self.service.access.identifier().issue(&name, &state.cluster.auth)?;
         Ok(pb::AuthenticateResponse { header, token })
     }
 
@@ -348,7 +347,7 @@ impl Served {
     }
 
     async fn hash(&self, password: String) -> Result<Bytes, Status> {
-        self.service.passwords.hash(password, self.service.config.auth.bcrypt_cost).await
+        self.service.access.passwords().hash(password, self.service.config.auth.bcrypt_cost).await
     }
 
     async fn change(&self, action: Change, change: AuthChange) -> Result<Changed, Status> {

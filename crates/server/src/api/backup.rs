@@ -92,7 +92,7 @@ impl Shared {
 
     /// Returns the uploader's status, or an empty one while it is still that of the previous role.
     fn upload_status(&self) -> UploadStatus {
-        let (status, upload) = (self.published.load().status, self.upload.borrow().clone());
+        let (status, upload) = (self.published.load().status, self.backup.upload());
         let is_leader = status.leader == Some(status.id);
         if upload.is_leader == is_leader {
             upload
@@ -163,7 +163,7 @@ impl Shared {
         response.base =
             upload.full_base.filter(|base| base.index.0 > response.ticket).map(archived);
         (response.uploaded_bytes, response.total_bytes) = upload.base_bytes;
-        self.base_request.fetch_max(response.ticket, Ordering::Relaxed);
+        self.backup.request_base(raft::Index(response.ticket));
         Ok(response)
     }
 

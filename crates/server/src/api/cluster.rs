@@ -76,7 +76,7 @@ impl Shared {
         }
         let (header, mut members) = self.header_and_members();
         if self.relays(&self.published.load()) {
-            self.link.client_urls.add_to(&mut members);
+            self.follower.link().client_urls.add_to(&mut members);
         }
         Ok(pb::MemberListResponse { header, members })
     }
@@ -177,7 +177,7 @@ impl Shared {
             }
             tokio::time::sleep(MEMBER_CHANGE_PAUSE).await;
         }
-        let _turn = tokio::time::timeout(timeout, self.member_change.lock())
+        let _turn = tokio::time::timeout(timeout, self.membership.turn_to_change())
             .await
             .map_err(|_| status::failed(&Reply::TimedOut, status::Access::Write))?;
         if self.fails_test(&change).await {

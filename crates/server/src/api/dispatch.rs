@@ -229,7 +229,7 @@ async fn is_to_be_answered(
 ) -> bool {
     tokio::select! {
         biased;
-        _ = service.ready.wait() => true,
+        _ = service.lifecycle.until_ready() => true,
         begun = http2::begins_request(socket) => begun.is_ok(),
         _ = stop.wait_for(|stop| *stop) => false,
     }

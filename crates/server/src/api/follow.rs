@@ -62,10 +62,9 @@ impl Shared {
         if pb::Operation::try_from(request.operation).is_err() {
             return Err(Status::invalid_argument("raft-kv: this release lacks that operation"));
         }
-        let jobs = self.follow_jobs.get().ok_or_else(status::catching_up)?;
         let ((progress, mut steps), (result, mut outcome)) =
             (watch::channel(pb::RunResponse::default()), oneshot::channel());
-        jobs.try_send(Job { request, progress, result }).map_err(|_| status::busy())?;
+        self.follower.submit(Job { request, progress, result })?;
         let text = loop {
             if let Ok(outcome) = tokio::time::timeout(FOLLOW_RESPONSE_INTERVAL, &mut outcome).await
             {

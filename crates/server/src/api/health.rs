@@ -37,7 +37,7 @@ impl Shared {
     /// Returns the state of a service; `None` if there is no such service.
     fn serving(&self, service: &str) -> Option<pb::HealthCheckResponse> {
         let is_serving = match service {
-            "" => !self.stopping.load(Ordering::Relaxed),
+            "" => !self.lifecycle.is_stopping(),
             READINESS => self.ailment().is_none() && self.check_following().is_ok(),
             _ => return None,
         };

@@ -36,13 +36,11 @@ impl Shared {
         self: Arc<Self>,
         _: StatusRequest,
     ) -> Result<StatusResponse, Status> {
-        let called = Instant::now();
-        let mut last = self.member_status.lock().await;
-        // All calls that have waited share one answer.
-        if let Some((_, status)) = last.as_ref().filter(|(asked, _)| *asked >= called) {
-            return Ok(status.clone());
-        }
-        let (asked, known) = (Instant::now(), self.published.load().known_members.clone());
+        Ok(self.membership.status(self.collect_status()).await)
+    }
+
+    async fn collect_status(&self) -> StatusResponse {
+        let known = self.published.load().known_members.clone();
         let looks = self.look_twice(&known).await;
         let state = self.published.load();
         let health = state.cluster_health(Index(0));
@@ -70,9 +68,7 @@ impl Shared {
         let gone =
             known.removed.iter().filter(|id| known.is_gone(**id)).map(|id| status(*id, None));
         let leader = state.status.leader.map_or(0, |leader| leader.0);
-        let response = StatusResponse { members: present.chain(gone).collect(), leader };
-        *last = Some((asked, response.clone()));
-        Ok(response)
+        StatusResponse { members: present.chain(gone).collect(), leader }
     }
 
     fn own_progress(&self) -> ProgressResponse {

@@ -68,7 +68,7 @@ impl Shared {
             time => time.min(TOP_TIME_MAX),
         };
         let window = self.calls.load.open(or(request.depth, TOP_DEPTH)).await;
-        let mut stopped = self.stopped.clone();
+        let mut stopped = self.lifecycle.stopped();
         // A member that stops responds early, so that it does not wait for this call.
         let _ = tokio::time::timeout(time, stopped.wait_for(|stopped| *stopped)).await;
         let (table, time) = window.close();

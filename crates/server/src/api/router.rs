@@ -137,7 +137,9 @@ fn route_while_following(
     use Scope::{Browsing, Data, Following, Login, Source, Store};
     let state = service.published.load();
     let relays = service.relays(&state);
-    let serves_logins = || service.link.is_lost() || service.link.lag(service).is_source_fenced;
+    let serves_logins = || {
+        service.follower.link().is_lost() || service.follower.link().lag(service).is_source_fenced
+    };
     if relays && (matches!(scope, Data | Source) || scope == Login && !serves_logins()) {
         // The source decides about the call. The user counts for its rates, its shares and the audit log
         // here. The source's half of a joined token may outlive this cluster's, which a refusal renews.
@@ -200,9 +202,11 @@ pub fn route_on_peer_port(
     let auth = &service.published.load().cluster.auth;
     caller.actor = match caller.client.common_name {
         Some(_) => Actor::Member,
-        None => {
-            service.identifier.identify((&caller.client, caller.token()), auth).unwrap_or_default()
-        }
+        None => service
+            .access
+            .identifier()
+            .identify((&caller.client, caller.token()), auth)
+            .unwrap_or_default(),
     };
     let found = find(path).filter(|_| path.starts_with("/raftkv.members.v1."));
     // A join belongs in the audit log. The other calls are those of members among themselves.
@@ -220,7 +224,7 @@ fn admit(service: &Shared, caller: &Caller) -> Result<(), Status> {
     {
         return Err(Status::invalid_argument("etcdserver: invalid client api version"));
     }
-    if !service.ready.initialized() {
+    if !service.lifecycle.is_ready() {
         return Err(status::catching_up());
     }
     Ok(())

@@ -185,8 +185,10 @@ impl Shared {
             let (level, (largest, _)) = (shares.level(resource), shares.largest(resource, None)?);
             Some(budget(resource.name(), level.size(), (level.used, largest)))
         });
-        let queues =
-            [("readers", self.resources.readers.waiting()), ("logins", self.passwords.waiting())];
+        let queues = [
+            ("readers", self.resources.readers.waiting()),
+            ("logins", self.access.passwords().waiting()),
+        ];
         let of_queues = queues.map(|(name, waiting)| Some(budget(name, 0, waiting?)));
         response.budgets.extend(of_memory.into_iter().chain(of_queues).flatten());
         response

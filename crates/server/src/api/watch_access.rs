@@ -30,7 +30,8 @@ impl WatchAccess {
         state: &ReadState,
         create: &pb::WatchCreateRequest,
     ) -> Result<(), Status> {
-        self.actor = service.identifier.identify(self.credentials.parts(), &state.cluster.auth)?;
+        self.actor =
+            service.access.identifier().identify(self.credentials.parts(), &state.cluster.auth)?;
         let key = if create.key.is_empty() { &[0] } else { &create.key[..] };
         authorize(state, &self.actor, Action::Read(Span::new(key, &create.range_end)))
     }
@@ -53,8 +54,11 @@ impl WatchAccess {
             return Ok(());
         }
         if self.actor == Actor::Anonymous {
-            self.actor =
-                service.identifier.identify(self.credentials.parts(), auth).unwrap_or_default();
+            self.actor = service
+                .access
+                .identifier()
+                .identify(self.credentials.parts(), auth)
+                .unwrap_or_default();
         }
         if stream.all_spans(|span| authorize(state, &self.actor, Action::Read(span)).is_ok()) {
             return Ok(());

@@ -9,7 +9,7 @@ use tracing::{info, warn};
 
 /// Follows the list until this member is gone from it, and then has it end.
 pub async fn follow(service: Arc<Shared>) {
-    let mut members = service.members.subscribe();
+    let mut members = service.membership.subscribe();
     let mut cluster = service.setup.cluster.clone();
     loop {
         let known = members.borrow_and_update().clone();
@@ -17,7 +17,7 @@ pub async fn follow(service: Arc<Shared>) {
         cluster.known = known;
         keep(&service, cluster.clone()).await;
         if cluster.known.is_gone(cluster.own.into()) {
-            service.is_removed.send_replace(true);
+            service.lifecycle.set_removed();
         }
         if members.changed().await.is_err() {
             return;

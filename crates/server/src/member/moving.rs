@@ -156,7 +156,7 @@ async fn search_peers(service: &Shared, advertised: &[Url]) {
 
 async fn publish(service: &Arc<Shared>, advertised: &[Url]) {
     // From then on the member list is current.
-    service.ready.wait().await;
+    service.lifecycle.until_ready().await;
     let (own, dialer) = (service.setup.cluster.own.into(), &service.setup.addresses.dialer);
     let members = || service.published.load().known_members.clone();
     let Some(at_start) = members().get(own).map(peer_urls) else { return };

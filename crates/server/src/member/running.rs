@@ -130,7 +130,7 @@ impl Running {
         while service.published.load().status.durable == raft::Index(0) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
-        service.link.client_urls.note_given_up(service).await;
+        service.follower.link().client_urls.note_given_up(service).await;
         let mut is_published = false;
         loop {
             let proposal = match self.missing_token_key() {
@@ -175,7 +175,7 @@ impl Running {
     fn on_slow_join(&self, loss: &Loss) {
         let status = self.service.published.load().status;
         if status.leader.is_some() {
-            let _ = self.service.accepting.set(());
+            self.service.lifecycle.set_accepting();
             match self.service.missing_bytes.load(Ordering::Relaxed) {
                 0 => info!(
                     applied = status.applied.0,
@@ -226,7 +226,7 @@ impl Running {
             let (sender, accepted) = tokio::sync::mpsc::unbounded_channel();
             senders.push(sender);
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            let (member, stopped) = (Arc::clone(&self.service), self.service.stopped.clone());
+            let (member, stopped) = (Arc::clone(&self.service), self.service.lifecycle.stopped());
             let (watching, published) =
                 (Arc::clone(&member.watching), Arc::clone(&member.published));
             let thread = std::thread::Builder::new().name(format!("net-{number}"));
@@ -261,7 +261,7 @@ impl Running {
 
     /// Has clients served from now on.
     pub(super) fn announce_ready(&self) {
-        let _ = (self.service.ready.set(()), self.service.accepting.set(()));
+        self.service.lifecycle.set_ready();
         // They end with their runtime.
         self.control.spawn(report_missing_members(Arc::clone(&self.service)));
         self.control.spawn(health::log_changes(Arc::clone(&self.service)));
@@ -287,7 +287,7 @@ impl Running {
     pub fn run_until(mut self, end: impl Future<Output = ()>) -> Stopped {
         let own = self.member_id().into();
         let (mut members, mut is_gone) =
-            (self.service.members.subscribe(), self.service.is_removed.subscribe());
+            (self.service.membership.subscribe(), self.service.lifecycle.removed());
         let mut end = std::pin::pin!(async {
             tokio::select! {
                 () = end => {}
@@ -324,7 +324,7 @@ impl Running {
         self.backup.take().into_iter().for_each(BackupThread::stop);
         // A removed member needs no files, and one that has applied nothing cannot rewrite any.
         let has_state = self.service.published.load().status.applied > raft::Index(0);
-        let is_checked = has_state && !*self.service.is_removed.borrow();
+        let is_checked = has_state && !*self.service.lifecycle.removed().borrow();
         let checked =
             if is_checked { check_and_repair(self.file_check, &self.inbox) } else { Ok(()) };
         let _ = self.inbox.send(NodeMessage::Stop);
@@ -360,12 +360,12 @@ impl Running {
 
     /// Tells clients to make no more calls, and serves those that they have made until then.
     fn drain_clients(&mut self) {
-        self.service.stopping.store(true, Ordering::Relaxed);
+        self.service.lifecycle.set_stopping();
         let _ = self.stop.send(true);
         for thread in self.networks.drain(..) {
             let _ = thread.join();
         }
-        let _ = self.service.has_drained.set(());
+        self.service.lifecycle.set_drained();
     }
 
     /// Hands leadership over, if this member leads and another can take it.
@@ -402,7 +402,7 @@ fn accept_later(
 ) -> tokio::task::JoinHandle<()> {
     let service = Arc::clone(service);
     tokio::spawn(async move {
-        service.accepting.wait().await;
+        service.lifecycle.until_accepting().await;
         accept.await;
     })
 }

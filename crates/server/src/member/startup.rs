@@ -124,7 +124,7 @@ fn wait_until_ready(
     loss: &Loss,
     cancelled: Cancelled<'_>,
 ) -> Result<Running, StartError> {
-    let is_removed = running.service.is_removed.subscribe();
+    let is_removed = running.service.lifecycle.removed();
     if !running.control.block_on(running.join(loss, || cancelled() || *is_removed.borrow())) {
         let removed = StartError::Removed(running.service.config.data_dir.clone());
         running.stop().free_later();

@@ -14,7 +14,10 @@ use crate::member::start_error::StartError;
 use crate::net::connections::accept::LimitedListener;
 use crate::net::connections::budget::SharedResources;
 use crate::net::connections::listeners::Port;
+use crate::node::access::Access;
 use crate::node::lease_ids::LeaseIds;
+use crate::node::lifecycle::Lifecycle;
+use crate::node::membership::Membership;
 use crate::node::peers::releases::Releases;
 use crate::node::peers::{Outgoing, Transport};
 use crate::node::setup::Setup;
@@ -29,19 +32,18 @@ use crate::node::threads::pending_requests::{self, PendingHandle, ReplyRouter};
 use crate::node::threads::watching::WatchingThreads;
 use crate::node::threads::{disk, scrubbing, values};
 use crate::node::{crowding, declared, following};
-use crate::rpc::auth::{Identifier, Passwords};
+use crate::rpc::auth::Identifier;
 use crate::rpc::call::CallRecorder;
 use crate::settings::Config;
 use arc_swap::ArcSwap;
 use replica::{BackupSource, FeatureLevel, Replica, Scrubber, Started};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
-use tokio::sync::{SetOnce, watch};
+use tokio::sync::watch;
 use tracing::info;
 use wal::FileDisk;
 
@@ -124,10 +126,7 @@ fn new_service(
         releases: Releases::default(),
         resources: SharedResources::start(&config.sizes.memory)?,
         compaction_hashes,
-        identifier: Identifier::new(config.auth.clone(), setup.keys.tokens.clone()),
-        passwords: Passwords::default(),
-        failed_logins: Default::default(),
-        rates: Default::default(),
+        access: Access::new(Identifier::new(config.auth.clone(), setup.keys.tokens.clone())),
         declared: watch::Sender::new(declared::of_config(&config)),
         crowding: Default::default(),
         watching: WatchingThreads::new(config.network_threads),
@@ -135,29 +134,16 @@ fn new_service(
         config,
         published,
         longest_turn: Default::default(),
-        members: watch::Sender::new(replica.read_state().known_members),
-        is_removed: watch::Sender::new(replica.is_removed()),
+        membership: Membership::new(replica.read_state().known_members),
         missing_bytes: Default::default(),
-        member_change: tokio::sync::Mutex::default(),
-        member_status: tokio::sync::Mutex::default(),
-        accepting: SetOnce::new(),
-        ready: SetOnce::new(),
-        stopping: AtomicBool::new(false),
-        stopped,
+        lifecycle: Lifecycle::new(stopped, replica.is_removed()),
         lease_ids: LeaseIds::new(setup.cluster.own.0),
         memory_changed: Default::default(),
-        upload: watch::Sender::default(),
-        base_request: Default::default(),
+        backup: Default::default(),
+        follower: Default::default(),
         leader_contact: watch::Sender::new(replica.read_state().leader_contact),
-        following_changed: Default::default(),
-        continuity: Default::default(),
-        link: Default::default(),
-        source_rights: Default::default(),
-        relayed: Default::default(),
-        follow_jobs: Default::default(),
-        has_drained: SetOnce::new(),
     });
-    service.continuity.send_replace(service.continuity_of(&service.published.load()));
+    service.note_first_state();
     Ok(service)
 }
 
@@ -179,7 +165,7 @@ fn serve_early(
             Ok(tokio::spawn(http1::serve_port(
                 listener,
                 Arc::clone(member),
-                member.stopped.clone(),
+                member.lifecycle.stopped(),
             )))
         };
         listeners.into_iter().map(serve).collect()
@@ -238,7 +224,7 @@ impl NodeThread {
     fn start(self, listeners: Vec<Port>, files: &FileBudget) -> io::Result<JoinHandle<()>> {
         let NodeThread { replica, messages, handle, ports, transport } = self;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.spawn(transport.clone().follow(ports.service.members.subscribe()));
+        runtime.spawn(transport.clone().follow(ports.service.membership.subscribe()));
         for listener in listeners {
             let _context = runtime.enter();
             let listener = LimitedListener::new(listener, ConnectionKind::Peers, files)?;

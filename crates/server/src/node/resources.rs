@@ -20,7 +20,7 @@ pub async fn follow(member: Arc<Shared>, inbox: NodeInbox) {
             follow_limit(&member, &inbox);
         }
         note_free_memory(&member);
-        member.rates.prune();
+        member.access.rates().prune();
         tokio::time::sleep(SPACE_INTERVAL).await;
     }
 }

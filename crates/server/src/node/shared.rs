@@ -2,34 +2,33 @@
 
 use crate::base::identity::Id;
 use crate::base::limits::LASTING_CALL_BYTES;
-use crate::base::logging::warnings::LinesPerSecond;
 use crate::base::urls::Url;
 use crate::net::connections::account::Priority;
 use crate::net::connections::budget::{ConnectionBudget, SharedResources};
 use crate::net::connections::charge::Charge;
 use crate::net::connections::shares::Resource;
+use crate::node::access::Access;
+use crate::node::backup::Backup;
 use crate::node::crowding::Crowding;
-use crate::node::following::Continuity;
-use crate::node::following::source::{Link, RelayedLately, SourceRights};
-use crate::node::following::thread::Job;
+use crate::node::following::{Continuity, Follower};
 use crate::node::lease_ids::LeaseIds;
+use crate::node::lifecycle::Lifecycle;
+use crate::node::membership::Membership;
 use crate::node::peers::releases::Releases;
 use crate::node::setup::Setup;
 use crate::node::threads::compaction_hashes::CompactionHashes;
 use crate::node::threads::pending_requests;
 use crate::node::threads::watching::WatchingThreads;
-use crate::rpc::auth::{Identifier, Passwords};
-use crate::rpc::call::{CallRecorder, Caller, RateLimits, RpcRecorder, status};
+use crate::rpc::call::{CallRecorder, Caller, RpcRecorder, status};
 use crate::settings::Config;
 use arc_swap::ArcSwap;
 use proto::etcdserverpb::ResponseHeader;
-use proto::members::StatusResponse;
-use replica::{Input, LeaderContact, Members, Proposal, ReadState, Reply, RequestKind};
-use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, OnceLock};
-use std::time::{Instant, SystemTime};
+use replica::{Input, LeaderContact, Proposal, ReadState, Reply, RequestKind};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::SystemTime;
 use store::Revision;
-use tokio::sync::{Mutex, Notify, SetOnce, mpsc, watch};
+use tokio::sync::{Notify, watch};
 use tonic::Status;
 
 /// A running member, as its threads and the API's handlers see it.
@@ -46,14 +45,16 @@ pub struct Shared {
     pub releases: Releases,
     /// The replica's state as of its last round.
     pub published: Arc<ArcSwap<ReadState>>,
-    /// The newest list of members that this one knows.
-    pub members: watch::Sender<Members>,
-    /// Turns true when this member was removed, and is needed no more.
-    pub is_removed: watch::Sender<bool>,
-    /// Held by the call whose change of members is under way; the others wait in line.
-    pub member_change: Mutex<()>,
-    /// The last status of all members, and when they were asked. Held while they are asked.
-    pub member_status: Mutex<Option<(Instant, StatusResponse)>>,
+    /// The stages that this member has reached.
+    pub lifecycle: Lifecycle,
+    /// The list of members.
+    pub membership: Membership,
+    /// Tokens, passwords and rates.
+    pub access: Access,
+    /// The state of the backup at this member.
+    pub backup: Backup,
+    /// This member's part in following another cluster.
+    pub follower: Follower,
     /// Bytes that are still to come of the checkpoint that this member receives.
     pub missing_bytes: AtomicU64,
     /// The longest turn of the node's loop in the last minute or two, in microseconds.
@@ -64,22 +65,6 @@ pub struct Shared {
     pub watching: Arc<WatchingThreads>,
     /// The time of this member's start.
     pub started: SystemTime,
-    /// Set when connections of clients are accepted: when the member is ready, or has been catching up for long.
-    pub accepting: SetOnce<()>,
-    /// Set when the member has caught up with a leader, after its start. Until then calls are refused.
-    pub ready: SetOnce<()>,
-    /// Whether the member is stopping: then it serves the calls that still arrive, and fails health checks.
-    pub stopping: AtomicBool,
-    /// Turns true when calls that would never end by themselves are to end.
-    pub stopped: watch::Receiver<bool>,
-    /// Issues tokens and identifies clients.
-    pub identifier: Identifier,
-    /// Hashes and checks passwords.
-    pub passwords: Passwords,
-    /// The log lines about failed logins.
-    pub failed_logins: LinesPerSecond,
-    /// The spent rates of users.
-    pub rates: RateLimits,
     /// This member's part of its vitals.
     pub declared: watch::Sender<replica::Declared>,
     /// The teams that may add no more history or leases.
@@ -92,24 +77,6 @@ pub struct Shared {
     pub memory_changed: Notify,
     /// The hashes at the revisions of the last compactions.
     pub compaction_hashes: CompactionHashes,
-    /// The state of the backup at this member.
-    pub upload: watch::Sender<archive::UploadStatus>,
-    /// The entry after which an operator wants a full base; 0 once the uploader has taken it.
-    pub base_request: std::sync::atomic::AtomicU64,
-    /// Notified when a state is published that concerns following.
-    pub following_changed: Notify,
-    /// The part of that state which ends lasting calls.
-    pub continuity: watch::Sender<Continuity>,
-    /// The connection to the followed cluster that clients share.
-    pub link: Link,
-    /// The rights that certificates have there.
-    pub source_rights: SourceRights,
-    /// The keys and leases of relayed requests, for the checks of a promotion.
-    pub relayed: RelayedLately,
-    /// The queue of the thread that follows, if the member has one.
-    pub follow_jobs: OnceLock<mpsc::Sender<Job>>,
-    /// Set when the calls of clients have ended at a member that stops.
-    pub has_drained: SetOnce<()>,
 }
 
 /// The conditions without which a lasting call ends.
@@ -173,9 +140,10 @@ impl Shared {
             return Err(status::busy());
         }
         let _charge = Charge::new(&budget, resource, LASTING_CALL_BYTES);
-        let (mut stopped, mut contact) = (self.stopped.clone(), self.leader_contact.subscribe());
+        let (mut stopped, mut contact) =
+            (self.lifecycle.stopped(), self.leader_contact.subscribe());
         let is_leaderless = |contact: &LeaderContact| *contact == LeaderContact::LongAbsent;
-        let mut continuity = self.continuity.subscribe();
+        let mut continuity = self.follower.continuity();
         let jumps = continuity.borrow().jumps;
         let failure = |it: &Continuity| match it {
             _ if needs.service && it.is_fenced => Some(status::fenced()),

@@ -61,7 +61,7 @@ impl Page {
         self.gauge("etcd_server_snapshot_apply_in_progress_total", "1 while this member receives a checkpoint.", (missing > 0).into());
         self.gauge("etcd_debugging_auth_revision", "The revision of users and roles.", state.cluster.auth.revision());
         self.gauge("raftkv_catch_up_missing_bytes", "Bytes still to come of the checkpoint that this member receives.", missing);
-        self.gauge("raftkv_ready", "1 once this member has caught up after its start.", service.ready.initialized().into());
+        self.gauge("raftkv_ready", "1 once this member has caught up after its start.", service.lifecycle.is_ready().into());
         self.gauge("raftkv_term", "The current term.", status.term.0);
         self.gauge("raftkv_feature_level", "The cluster's feature level.", state.cluster.feature_level.0.into());
         self.gauge("raftkv_voters", "Voting members of the cluster.", state.membership.voters().count() as u64);

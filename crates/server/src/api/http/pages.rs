@@ -62,7 +62,7 @@ impl Check {
             }
             Check::SerializableRead => read(service),
             Check::LinearizableRead => {
-                if service.accepting.initialized() && !service.ready.initialized() {
+                if service.lifecycle.is_catching_up() {
                     return Err(crate::rpc::call::status::catching_up());
                 }
                 // A read succeeds at a member with a stalled disk, and in a cluster that commits

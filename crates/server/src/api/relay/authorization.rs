@@ -44,10 +44,10 @@ pub(in crate::api) fn guard(
 }
 
 async fn rights_of(service: &Shared, actor: &Actor) -> Result<Option<Arc<Auth>>, Status> {
-    let Some(source) = service.link.responding() else { return Ok(None) };
+    let Some(source) = service.follower.link().responding() else { return Ok(None) };
     let name = if let Actor::User { name, .. } = actor { name } else { &ROOT.into() };
     let read = async {
-        let (rights, freshness) = (&service.source_rights, Freshness::Cached);
+        let (rights, freshness) = (service.follower.source_rights(), Freshness::Cached);
         if rights.authentication(&source, freshness).await? != Authentication::Enabled {
             return Ok(None);
         }
@@ -99,7 +99,7 @@ pub(super) async fn authorized(
     })?;
     let mut leases = leases.into_inner();
     if method == "LeaseLeases" && allow(Action::Read(Span::From(&[0], None))).is_err() {
-        let ids = lease_ids(&service.link.source(service).await?.connection).await?;
+        let ids = lease_ids(&service.follower.link().source(service).await?.connection).await?;
         leases.extend(ids.into_iter().map(|id| (LeaseId(id), true)));
     }
     for (lease, only_lists) in leases.into_iter().filter(|(it, _)| it.0 != 0) {
@@ -110,7 +110,7 @@ pub(super) async fn authorized(
             let delete = DeleteRange { key, range_end: Bytes::new(), prev_kv: false };
             allow(Action::Command(&Command::DeleteRange(delete)))
         };
-        let source = service.link.source(service).await?;
+        let source = service.follower.link().source(service).await?;
         allow_lease_keys(&source.connection, lease.0, allow_key).await?;
     }
     Ok(request)

@@ -86,7 +86,8 @@ impl Client {
         }
         // With cached rights, a client that has just lost them could grant them to itself again.
         let freshness = if target.changes_users() { Freshness::Current } else { Freshness::Cached };
-        let (source, rights) = (service.link.source(service).await?, &service.source_rights);
+        let (source, rights) =
+            (service.follower.link().source(service).await?, service.follower.source_rights());
         match (rights.authentication(&source, freshness).await?, name) {
             (Authentication::Enabled, Some(name)) => {
                 let auth = rights.of(&name, &source.connection, freshness).await?;

@@ -26,7 +26,7 @@ pub(in crate::api) fn defragment_source(
         if !service.relays(&service.published.load()) {
             return Ok(());
         }
-        let source = service.link.source(&service).await?;
+        let source = service.follower.link().source(&service).await?;
         if source.kind != Kind::Etcd {
             return Ok(());
         }

@@ -37,7 +37,7 @@ pub(super) async fn log_in(
         let AuthenticateRequest { name, .. } = decode(request)?;
         let AuthenticateResponse { token, .. } = decode(response.clone())?;
         if auth.is_enabled() && auth.user(name.as_bytes()).is_some() {
-            service.identifier.adopt(token.as_bytes(), &name, &auth);
+            service.access.identifier().adopt(token.as_bytes(), &name, &auth);
         }
     }
     Ok(response)
@@ -98,9 +98,10 @@ pub(in crate::api) fn admit(
 
 /// Returns [`ROOT`] or [`UNNAMED`] if the source confirms that the token is valid.
 async fn name_at_source(service: &Shared, token: &[u8]) -> Option<&'static str> {
-    let source = service.link.responding()?;
+    let source = service.follower.link().responding()?;
     // Without authentication, the source may accept any token.
-    let authentication = service.source_rights.authentication(&source, Freshness::Cached).await;
+    let authentication =
+        service.follower.source_rights().authentication(&source, Freshness::Cached).await;
     authentication.ok().filter(|it| *it == Authentication::Enabled)?;
     match require_root(&source, &Credentials::Token(Some(source_token(token)))).await {
         Ok(()) => Some(ROOT),

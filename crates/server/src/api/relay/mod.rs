@@ -142,7 +142,7 @@ async fn relay_unary(
         }
         let response = users::guarded(service, target, &credentials, call).await;
         if response.is_ok() && ["AuthEnable", "AuthDisable"].contains(&name) {
-            service.source_rights.forget_authentication().await;
+            service.follower.source_rights().forget_authentication().await;
         }
         response.map_err(|status| credentials.explained(status))
     };
@@ -158,7 +158,7 @@ async fn call_source(
     request: &Bytes,
 ) -> Result<Response, Status> {
     let sizes = usage::note_request(host.service, target.rpc.name, request);
-    let source = host.service.link.for_relay(host).await?;
+    let source = host.service.follower.link().for_relay(host).await?;
     let call = (&target.path()[..], client.headers());
     let mut responses = source.request(call, &credentials.sent, (request, false)).await?;
     let len = responses.begin().await?.ok_or_else(status::dropped)?;

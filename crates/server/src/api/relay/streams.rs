@@ -54,7 +54,8 @@ pub(super) fn relay(
         let budget = Arc::clone(&responses.budget);
         let window = Window::reserve(&service, target, (&budget, priority)).await?;
         let host = FollowHost { window: window.bytes, ..host(&service, true) };
-        let source = follow::relay(&host, false, || service.link.for_relay(&host)).await?;
+        let source =
+            follow::relay(&host, false, || service.follower.link().for_relay(&host)).await?;
         let source = source.ok_or_else(promoted)?;
         let (watches, creations) = (Mutex::default(), Semaphore::new(RELAYED_CREATIONS_MAX));
         let stream =
@@ -84,7 +85,7 @@ fn outdated() -> Status {
 
 /// Waits until this member serves its clients itself.
 pub(super) async fn until_local(service: &Shared) {
-    let _ = service.continuity.subscribe().wait_for(|it| !it.relays).await;
+    let _ = service.follower.continuity().wait_for(|it| !it.relays).await;
 }
 
 impl Stream<'_> {
@@ -169,7 +170,7 @@ impl Stream<'_> {
                 .await?
                 .ok_or_else(promoted)?;
             // The same goes for a source that another cluster has fenced.
-            service.link.source(service).await?;
+            service.follower.link().source(service).await?;
             self.check_rights(first).await?;
             let request = match first.authorized(service, name, request.clone()).await {
                 Err(status) if name == "Watch" && status::is_denial(&status) => {

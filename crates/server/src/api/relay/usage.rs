@@ -16,7 +16,7 @@ use wire::log::follow_change::Step;
 /// Notes the keys and leases of a request before it is sent, because the source may apply it without
 /// a response. Returns the limits that it would need here.
 pub(super) fn note_request(service: &Shared, method: &str, request: &Bytes) -> RequestSizes {
-    let relayed = &service.relayed;
+    let relayed = service.follower.relayed();
     let mut sizes = RequestSizes::default();
     let mut is_write = ["Put", "DeleteRange"].contains(&method);
     let note_put = |put: &pb::PutRequest| {

@@ -26,7 +26,7 @@ pub(super) async fn guarded<T>(
     if target.service != "etcdserverpb.Auth" || matches!(credentials.sent, Credentials::Root) {
         return call.await;
     }
-    let source = service.link.source(service).await?;
+    let source = service.follower.link().source(service).await?;
     if source.kind != Kind::Etcd {
         return call.await;
     }

@@ -49,12 +49,14 @@ impl Window {
             let window = charged(bytes);
             // A RangeStream ends by itself, and its client would not resume it.
             if target.rpc.name == "Watch" {
-                service.link.wide_watches.add(&window.is_needed);
+                service.follower.link().wide_watches.add(&window.is_needed);
             }
             return Ok(window);
         }
         let (account, bytes) = (&budget.account, unread_bytes(RELAY_LASTING_WINDOW_BYTES));
-        while !account.fits(BUDGET, bytes, priority) && service.link.wide_watches.end_newest() {
+        while !account.fits(BUDGET, bytes, priority)
+            && service.follower.link().wide_watches.end_newest()
+        {
             tokio::time::sleep(REVOCATION_INTERVAL).await;
         }
         if !account.make_room(BUDGET, bytes, priority).await {

@@ -85,7 +85,7 @@ impl Shared {
         match following.phase() {
             Phase::Fenced => Err(status::fenced()),
             _ if self.is_primary(&state) => Ok(()),
-            _ if self.relays(&state) => match self.link.lag(self) {
+            _ if self.relays(&state) => match self.follower.link.lag(self) {
                 lag if lag.is_source_fenced => Err(status::fenced_source()),
                 lag if lag.failure.is_some() || lag.source_revision == 0 => {
                     Err(status::silent_source())
@@ -100,7 +100,7 @@ impl Shared {
 
     /// Returns the source's alarms that refuse the writes which this member relays.
     pub fn source_alarms(&self) -> Vec<AlarmMember> {
-        if self.relays(&self.published.load()) { self.link.alarms() } else { Vec::new() }
+        if self.relays(&self.published.load()) { self.follower.link.alarms() } else { Vec::new() }
     }
 
     /// Reports this member's faults to the node whenever they change. A cluster that is fenced, broken
@@ -108,7 +108,7 @@ impl Shared {
     pub async fn report_following(self: Arc<Self>, inbox: NodeInbox) {
         let mut reported = FollowingVitals::default();
         loop {
-            let (changed, state) = (self.following_changed.notified(), self.published.load_full());
+            let (changed, state) = (self.follower.changed.notified(), self.published.load_full());
             let (following, probes) = (&state.cluster.following, self.probes_source(&state));
             let follows = self.needs_source(&state) && following.difference.is_empty();
             let is_full =
@@ -116,11 +116,13 @@ impl Shared {
             let has_urls = !(following.urls.is_empty() && self.config.follow.urls.is_empty());
             let vitals = FollowingVitals {
                 refuses_clients: follows && !is_full && self.check_following().is_err(),
-                lacks_source: following.is_stopped || probes && (!has_urls || self.link.is_lost()),
+                lacks_source: following.is_stopped
+                    || probes && (!has_urls || self.follower.link.is_lost()),
             };
             let is_stale = self.is_stale(&state);
             drop(state);
-            self.continuity
+            self.follower
+                .continuity
                 .send_if_modified(|it| std::mem::replace(&mut it.is_stale, is_stale) != is_stale);
             if std::mem::replace(&mut reported, vitals) != vitals {
                 let _ = inbox.send(NodeEvent::Inputs(vec![Input::Following(vitals)]).into());
@@ -138,7 +140,7 @@ impl Shared {
         // The leader may copy although this member lacks the link.
         let lag = match contact.failure {
             None => contact.lag,
-            Some(_) if contact.leader_lacks_source => self.link.failing_for(),
+            Some(_) if contact.leader_lacks_source => self.follower.link.failing_for(),
             Some(_) => Duration::ZERO,
         };
         following.is_stopped || !following.difference.is_empty() || lag >= follow::STALE_LAG
@@ -152,13 +154,13 @@ impl Shared {
         let reached = async {
             // During a cutover the source is fenced, and the cutover may be undone.
             let revision = loop {
-                match self.link.current_revision(self).await {
+                match self.follower.link.current_revision(self).await {
                     Some(revision) => break revision,
                     None => tokio::time::sleep(self.config.heartbeat).await,
                 }
             };
             loop {
-                let published = self.following_changed.notified();
+                let published = self.follower.changed.notified();
                 if self.published.load().view.revision().0 >= revision {
                     return;
                 }
@@ -168,7 +170,7 @@ impl Shared {
         let settled = async {
             loop {
                 let (published, state) =
-                    (self.following_changed.notified(), self.published.load_full());
+                    (self.follower.changed.notified(), self.published.load_full());
                 match state.cluster.following.phase() {
                     _ if self.is_primary(&state) => return Ok(()),
                     Phase::Fenced => return Err(status::fenced()),
@@ -220,6 +222,11 @@ impl Shared {
         }
     }
 
+    /// Publishes the continuity of the state with which the member starts.
+    pub(crate) fn note_first_state(&self) {
+        self.follower.continuity.send_replace(self.continuity_of(&self.published.load()));
+    }
+
     /// Wakes those who wait for a state that was just published.
     pub(crate) fn note_following(&self, before: &ReadState, now: &ReadState) {
         let (was, is) = (&before.cluster.following, &now.cluster.following);
@@ -228,11 +235,11 @@ impl Shared {
         };
         let has_changed = !std::ptr::eq(was, is) && was != is;
         if has_changed || !is.is_primary() || status(before) != status(now) {
-            self.following_changed.notify_waiters();
+            self.follower.changed.notify_waiters();
         }
         if has_changed || !self.config.follow.urls.is_empty() {
             let new = self.continuity_of(now);
-            self.continuity.send_if_modified(|old| {
+            self.follower.continuity.send_if_modified(|old| {
                 let new = Continuity { is_stale: old.is_stale && is.follows(), ..new };
                 std::mem::replace(old, new) != new
             });
@@ -240,7 +247,7 @@ impl Shared {
         if was.discarded_at != is.discarded_at {
             self.compaction_hashes.clear();
         }
-        if was.phase != is.phase && self.ready.initialized() {
+        if was.phase != is.phase && self.lifecycle.is_ready() {
             info!(
                 phase = is.phase().as_str_name().to_lowercase(),
                 "the state of following has changed"

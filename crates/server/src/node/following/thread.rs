@@ -28,7 +28,7 @@ pub struct Job {
 /// When the system gives no thread.
 pub fn start(service: &Arc<Shared>, handle: PendingHandle) -> io::Result<()> {
     let (service, (jobs, queued)): (_, (Sender<Job>, _)) = (Arc::clone(service), channel(1));
-    let _ = service.follow_jobs.set(jobs);
+    let _ = service.follower.jobs.set(jobs);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     std::thread::Builder::new().name("follow".to_owned()).spawn(move || {
         runtime.block_on(async {
@@ -36,7 +36,7 @@ pub fn start(service: &Arc<Shared>, handle: PendingHandle) -> io::Result<()> {
             tokio::select! {
                 () = run(&service, queued) => {}
                 // After the calls in flight, which may be relayed through this thread's connection.
-                _ = service.has_drained.wait() => {}
+                _ = service.lifecycle.until_drained() => {}
             }
         });
         runtime.shutdown_background();
@@ -53,10 +53,10 @@ async fn run(service: &Shared, mut queued: Receiver<Job>) {
     };
     let tasks = async {
         // A replayed log shows states of the past.
-        service.ready.wait().await;
+        service.lifecycle.until_ready().await;
         tokio::join!(lead(&host), follow::guard(&host))
     };
-    tokio::join!(service.link.maintain(service, host.config), tasks, jobs);
+    tokio::join!(service.follower.link.maintain(service, host.config), tasks, jobs);
 }
 
 async fn lead(host: &FollowHost<'_>) {

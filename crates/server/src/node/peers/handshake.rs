@@ -99,7 +99,7 @@ impl Handshake {
             }
             Response::Refused(why, hello) => {
                 if why == was_removed(self.cluster().own.0) {
-                    self.service.is_removed.send_replace(true);
+                    self.service.lifecycle.set_removed();
                 } else if let Some(hello) = hello.filter(|it| hello::is_for(self.cluster(), it)) {
                     let is_foreign =
                         self.check_log(&self.service.published.load(), &hello).is_err();

@@ -122,7 +122,7 @@ impl archive::Member for Member {
     }
 
     fn take_base_request(&self) -> Option<Index> {
-        Some(Index(self.service.base_request.swap(0, Ordering::Relaxed))).filter(|it| it.0 > 0)
+        self.service.backup.take_base_request()
     }
 
     fn unix_time(&self) -> Duration {
@@ -130,6 +130,6 @@ impl archive::Member for Member {
     }
 
     fn report(&self, status: &UploadStatus) {
-        self.service.upload.send_replace(status.clone());
+        self.service.backup.report(status.clone());
     }
 }

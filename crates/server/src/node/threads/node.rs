@@ -194,7 +194,7 @@ impl NodePorts {
         }
         let (known, was_known) = (&now.known_members, &before.known_members);
         if known.version != was_known.version || !Arc::ptr_eq(&known.all, &was_known.all) {
-            self.service.members.send_replace(known.clone());
+            self.service.membership.publish(known.clone());
         }
         if now.leader_contact != before.leader_contact {
             self.service.leader_contact.send_replace(now.leader_contact);

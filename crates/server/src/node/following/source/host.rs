@@ -82,7 +82,7 @@ impl follow::Member for FollowHost<'_> {
 
     async fn until(&self, holds: impl Fn(&State) -> bool) -> State {
         loop {
-            let published = self.service.following_changed.notified();
+            let published = self.service.follower.changed.notified();
             if let Some(state) = Some(self.state()).filter(&holds) {
                 return state;
             }
@@ -116,7 +116,7 @@ impl follow::Host for FollowHost<'_> {
     }
 
     fn contact(&self) -> Contact {
-        let (link, state) = (&self.service.link, self.service.published.load());
+        let (link, state) = (&self.service.follower.link, self.service.published.load());
         let (lag, own) = (link.lag(self.service), state.status.id);
         let lacks_source = |id| state.health.following_of(own, id).lacks_source;
         let peer = state.health.peers.keys().find(|id| !lacks_source(**id));
@@ -136,11 +136,11 @@ impl follow::Host for FollowHost<'_> {
     }
 
     fn note_rival(&self, number: usize, obstacle: Option<String>) {
-        self.service.link.of_rivals().insert(number, obstacle);
+        self.service.follower.link.of_rivals().insert(number, obstacle);
     }
 
     fn has_relayed(&self, hash: u64) -> bool {
-        self.service.relayed.contains(hash)
+        self.service.follower.relayed.contains(hash)
     }
 
     async fn connect(&self, url: &str) -> Result<SourceConnection, Status> {

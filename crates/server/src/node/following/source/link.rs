@@ -220,7 +220,7 @@ impl Link {
         let is_open =
             |it: &Option<Connected>| it.as_ref().is_some_and(|it| !it.connection.is_closed());
         let (mut continuity, relays) =
-            (service.continuity.subscribe(), service.would_relay(&service.published.load()));
+            (service.follower.continuity(), service.would_relay(&service.published.load()));
         let found = tokio::select! {
             biased;
             found = tokio::time::timeout(limit, source.wait_for(is_open)) => {
