@@ -1,7 +1,7 @@
 //! The service `etcdserverpb.Auth`: logins, users and roles.
 
 use super::access::authorize;
-use super::row::{Rpc, Rule};
+use super::row::{Rpc, Rule, Scope};
 use super::subjects;
 use crate::base::fair_queue::Holder;
 use crate::base::limits::RECORDED_KEY_BYTES;
@@ -33,6 +33,7 @@ pub(super) const RPCS: &[Rpc] = &[
     Rpc::unary("Authenticate", Rule::Open, &["auth/authenticate"], |it, by, message, call| {
         serve(it, by, message, call, Served::login);
     })
+    .scope(Scope::Login)
     .about(Kind::Administration, subjects::user),
     Rpc::unary("AuthStatus", Rule::Open, &["auth/status"], |it, by, message, call| {
         serve(it, by, message, call, Served::status);

@@ -1,7 +1,7 @@
 //! The service `etcdserverpb.Maintenance`: state and leadership of this member.
 
 use super::reads::check_wanted;
-use super::row::{Rpc, Rule};
+use super::row::{Rpc, Rule, Scope};
 use super::subjects;
 use crate::base::fair_queue::Holder;
 use crate::base::version::{API_VERSION, CLUSTER_VERSION};
@@ -22,7 +22,8 @@ use tonic::Status;
 pub(super) const RPCS: &[Rpc] = &[
     Rpc::unary("Status", Rule::User, &["maintenance/status"], |service, _, message, call| {
         call.answer_in_task(message, |request| Arc::clone(service).status(request));
-    }),
+    })
+    .scope(Scope::Source),
     Rpc::unary("Alarm", Rule::User, &["maintenance/alarm"], |service, caller, message, call| {
         let (service, by) =
             (Arc::clone(service), (caller.actor.clone(), caller.source_rights.clone()));
@@ -48,10 +49,12 @@ pub(super) const RPCS: &[Rpc] = &[
     ),
     Rpc::unary("HashKV", Rule::Admin, &["maintenance/hashkv"], |service, _, message, call| {
         call.answer_in_task(message, |request| Arc::clone(service).hash_kv(request));
-    }),
+    })
+    .scope(Scope::Store),
     Rpc::unary("Hash", Rule::Admin, &["maintenance/hash"], |service, _, message, call| {
         call.answer_in_task(message, |request| Arc::clone(service).hash(request));
-    }),
+    })
+    .scope(Scope::Store),
     Rpc::unary("Defragment", Rule::Admin, &["maintenance/defragment"], |it, by, message, call| {
         let source = super::relay::defragment_source(it, by, &call);
         call.answer_in_task(message, |request| async move {
@@ -66,7 +69,8 @@ pub(super) const RPCS: &[Rpc] = &[
         |service, caller, requests, responses| {
             Box::pin(service.snapshot(caller.actor.clone(), requests, responses))
         },
-    ),
+    )
+    .scope(Scope::Store),
 ];
 
 impl Shared {

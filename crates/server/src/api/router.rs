@@ -1,6 +1,6 @@
 //! Finds the handler of each call.
 
-use super::row::{Rpc, Rule};
+use super::row::{Rpc, Rule, Scope};
 use super::{
     auth, backup, cluster, cluster_health, election, follow, health, keys, kv, lease, lock,
     maintenance, members, monitor, relay, sharing, watch,
@@ -16,30 +16,39 @@ use std::sync::Arc;
 use tonic::Status;
 use tracing::debug;
 
-/// The services of a client port. A call is looked up in this order, so the frequent ones come first.
-const SERVICES: &[(&str, &[Rpc])] = &[
-    ("etcdserverpb.KV", kv::RPCS),
-    ("etcdserverpb.Watch", watch::RPCS),
-    ("etcdserverpb.Lease", lease::RPCS),
-    ("etcdserverpb.Cluster", cluster::RPCS),
-    ("etcdserverpb.Maintenance", maintenance::RPCS),
-    ("etcdserverpb.Auth", auth::RPCS),
-    ("v3lockpb.Lock", lock::RPCS),
-    ("v3electionpb.Election", election::RPCS),
-    ("raftkv.members.v1.Members", members::RPCS),
-    ("raftkv.members.v1.ClusterHealth", cluster_health::RPCS),
-    ("raftkv.backup.v1.Backup", backup::RPCS),
-    ("raftkv.backup.v1.Archive", backup::ARCHIVE_RPCS),
-    ("raftkv.monitor.v1.Monitor", monitor::RPCS),
-    ("raftkv.keys.v1.Keys", keys::RPCS),
-    ("raftkv.sharing.v1.Sharing", sharing::RPCS),
-    ("raftkv.follow.v1.Follow", follow::RPCS),
-    ("grpc.health.v1.Health", health::RPCS),
+/// The services of a client port, with the scope of the RPCs that name none. A call is looked up in this
+/// order, so the frequent ones come first.
+const SERVICES: &[(&str, Scope, &[Rpc])] = &[
+    ("etcdserverpb.KV", Scope::Data, kv::RPCS),
+    ("etcdserverpb.Watch", Scope::Data, watch::RPCS),
+    ("etcdserverpb.Lease", Scope::Data, lease::RPCS),
+    ("etcdserverpb.Cluster", Scope::Own, cluster::RPCS),
+    ("etcdserverpb.Maintenance", Scope::Own, maintenance::RPCS),
+    ("etcdserverpb.Auth", Scope::Source, auth::RPCS),
+    ("v3lockpb.Lock", Scope::Data, lock::RPCS),
+    ("v3electionpb.Election", Scope::Data, election::RPCS),
+    ("raftkv.members.v1.Members", Scope::Own, members::RPCS),
+    ("raftkv.members.v1.ClusterHealth", Scope::Own, cluster_health::RPCS),
+    ("raftkv.backup.v1.Backup", Scope::Own, backup::RPCS),
+    ("raftkv.backup.v1.Archive", Scope::Own, backup::ARCHIVE_RPCS),
+    ("raftkv.monitor.v1.Monitor", Scope::Own, monitor::RPCS),
+    ("raftkv.keys.v1.Keys", Scope::Browsing, keys::RPCS),
+    ("raftkv.sharing.v1.Sharing", Scope::Own, sharing::RPCS),
+    ("raftkv.follow.v1.Follow", Scope::Following, follow::RPCS),
+    ("grpc.health.v1.Health", Scope::Own, health::RPCS),
 ];
 
 /// Iterates over all RPCs, with the names of their services.
 pub(super) fn rpcs() -> impl Iterator<Item = (&'static str, &'static Rpc)> {
-    SERVICES.iter().flat_map(|(service, rpcs)| rpcs.iter().map(|rpc| (*service, rpc)))
+    SERVICES.iter().flat_map(|(service, _, rpcs)| rpcs.iter().map(|rpc| (*service, rpc)))
+}
+
+/// Returns the scope of the RPC at this place among [`rpcs`].
+fn scope_at(place: usize) -> Scope {
+    let mut scopes = SERVICES
+        .iter()
+        .flat_map(|(_, scope, rpcs)| rpcs.iter().map(|rpc| rpc.scope.unwrap_or(*scope)));
+    scopes.nth(place).expect("the place is that of an RPC")
 }
 
 /// Creates the recorder of each RPC, so that its metrics exist before the first call.
@@ -80,49 +89,15 @@ pub fn route(service: &Shared, caller: &mut Caller, path: &str) -> Result<Method
     caller.rpc = found.map(|(place, _)| Arc::clone(&service.rpcs[place]));
     admit(service, caller)
         .and_then(|()| found.ok_or_else(|| status::unimplemented(path)))
-        .and_then(|(_, rpc)| match service.is_primary(&service.published.load()) {
+        .and_then(|(place, rpc)| match service.is_primary(&service.published.load()) {
             true => Ok(service.guard(caller, rpc.rule, rpc.method())),
-            false => route_while_following(service, caller, Scope::of(path), rpc),
+            false => route_while_following(service, caller, scope_at(place), rpc),
         })
         .map(|method| require_leader(service, caller, method))
         .map(|method| await_leases(service, path, method))
         .inspect_err(
             |status| debug!(client = %caller, path, reason = status.message(), "rejected a call"),
         )
-}
-
-/// Decides where an RPC is served while the cluster follows another, or is fenced.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Scope {
-    /// Keys and leases: relayed, and refused at a fenced cluster.
-    Data,
-    /// As `Data`, but a relay serves it from its copy.
-    Browsing,
-    /// Relayed, and served at a fenced cluster.
-    Source,
-    /// As `Source`, but served here once the source is lost or fenced, so that an operator can promote.
-    Login,
-    /// Reads the whole copy, also at a fenced cluster.
-    Store,
-    /// Served even before the source's users have arrived.
-    Following,
-    /// Concerns this cluster. Clients that saw the source's members would return to it.
-    Own,
-}
-
-impl Scope {
-    fn of(path: &str) -> Scope {
-        match path[1..].split_once('/').unwrap_or_default() {
-            ("etcdserverpb.KV" | "etcdserverpb.Watch" | "etcdserverpb.Lease", _)
-            | ("v3lockpb.Lock" | "v3electionpb.Election", _) => Scope::Data,
-            ("raftkv.keys.v1.Keys", _) => Scope::Browsing,
-            ("etcdserverpb.Auth", "Authenticate") => Scope::Login,
-            ("etcdserverpb.Auth", _) | ("etcdserverpb.Maintenance", "Status") => Scope::Source,
-            ("etcdserverpb.Maintenance", "Snapshot" | "Hash" | "HashKV") => Scope::Store,
-            ("raftkv.follow.v1.Follow", _) => Scope::Following,
-            _ => Scope::Own,
-        }
-    }
 }
 
 /// Finds the handler while the cluster follows another, or is fenced. Writes and renewals are refused

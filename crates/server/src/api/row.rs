@@ -14,6 +14,8 @@ pub(super) struct Rpc {
     /// The paths below `/v3/` at which the JSON gateway serves it.
     pub(super) gateway: &'static [&'static str],
     pub(super) traits: RpcTraits,
+    /// Its scope, unless that is its service's.
+    pub(super) scope: Option<Scope>,
     handler: Handler,
 }
 
@@ -29,6 +31,25 @@ pub(super) enum Rule {
     User,
     /// The client must have the role `root`.
     Admin,
+}
+
+/// Decides where an RPC is served while the cluster follows another, or is fenced.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// Keys and leases: relayed, and refused at a fenced cluster.
+    Data,
+    /// As `Data`, but a relay serves it from its copy.
+    Browsing,
+    /// Relayed, and served at a fenced cluster.
+    Source,
+    /// As `Source`, but served here once the source is lost or fenced, so that an operator can promote.
+    Login,
+    /// Reads the whole copy, also at a fenced cluster.
+    Store,
+    /// Served even before the source's users have arrived.
+    Following,
+    /// Concerns this cluster. Clients that saw the source's members would return to it.
+    Own,
 }
 
 impl Rule {
@@ -50,7 +71,14 @@ impl Rpc {
         gateway: &'static [&'static str],
         handler: UnaryHandler<Shared>,
     ) -> Rpc {
-        Rpc { name, rule, gateway, traits: rule.traits(), handler: Handler::Unary(handler) }
+        Rpc {
+            name,
+            rule,
+            gateway,
+            traits: rule.traits(),
+            scope: None,
+            handler: Handler::Unary(handler),
+        }
     }
 
     pub(super) const fn streaming(
@@ -59,7 +87,14 @@ impl Rpc {
         gateway: &'static [&'static str],
         handler: StreamingHandler<Shared>,
     ) -> Rpc {
-        Rpc { name, rule, gateway, traits: rule.traits(), handler: Handler::Streaming(handler) }
+        Rpc {
+            name,
+            rule,
+            gateway,
+            traits: rule.traits(),
+            scope: None,
+            handler: Handler::Streaming(handler),
+        }
     }
 
     /// Sets the kind of the calls, and the function that finds what a request names.
@@ -70,6 +105,11 @@ impl Rpc {
     /// Lets the calls use the reserves of the budgets, and exempts them from rates.
     pub(super) const fn reserved(self) -> Rpc {
         Rpc { traits: RpcTraits { priority: Priority::Reserved, ..self.traits }, ..self }
+    }
+
+    /// Sets a scope that differs from its service's.
+    pub(super) const fn scope(self, scope: Scope) -> Rpc {
+        Rpc { scope: Some(scope), ..self }
     }
 
     pub(super) fn method(&self) -> Method<Shared> {
