@@ -1,0 +1,98 @@
+//! The arguments of the commands on leases, locks and elections.
+
+use std::ffi::OsString;
+
+use clap::{Args, Subcommand};
+
+use super::with_go_syntax;
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum Lease {
+    /// Grant a lease; it expires, and its keys are deleted, unless it is renewed within its TTL
+    #[command(after_help = "Example:
+  raft-kv lease grant 60               prints the ID for `raft-kv put --lease`")]
+    #[command(override_usage = "raft-kv lease grant [OPTIONS] <TTL>")]
+    Grant {
+        /// Time to live, in seconds
+        #[arg(value_name = "TTL")]
+        args: Vec<String>,
+    },
+    /// Revoke a lease, and delete its keys
+    #[command(override_usage = "raft-kv lease revoke [OPTIONS] <LEASE>")]
+    Revoke {
+        /// Lease ID, in hexadecimal
+        #[arg(value_name = "LEASE")]
+        args: Vec<String>,
+    },
+    /// Show the granted and remaining TTL of a lease
+    Timetolive(TimeToLive),
+    /// List all leases
+    List,
+    /// Keep renewing a lease until it expires or is revoked
+    KeepAlive(KeepAlive),
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(mut_args(with_go_syntax))]
+#[command(override_usage = "raft-kv lease timetolive [OPTIONS] <LEASE>")]
+pub struct TimeToLive {
+    /// Lease ID, in hexadecimal
+    #[arg(value_name = "LEASE")]
+    pub(crate) args: Vec<String>,
+    /// Also list the attached keys
+    #[arg(long)]
+    pub(crate) keys: bool,
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(mut_args(with_go_syntax))]
+#[command(override_usage = "raft-kv lease keep-alive [OPTIONS] <LEASE>")]
+pub struct KeepAlive {
+    /// Lease ID, in hexadecimal
+    #[arg(value_name = "LEASE")]
+    pub(crate) args: Vec<String>,
+    /// Renew once and exit
+    #[arg(long)]
+    pub(crate) once: bool,
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(mut_args(with_go_syntax))]
+#[command(
+    override_usage = "raft-kv lock [OPTIONS] <NAME> [COMMAND]...",
+    after_help = "Examples:
+  raft-kv lock backup                          hold the lock until Ctrl-C
+  raft-kv lock backup -- sh -c 'echo $ETCD_LOCK_REV'
+
+The command gets the environment variables ETCD_LOCK_KEY and ETCD_LOCK_REV. The revision increases
+with each holder, so use it as a fencing token: the protected resource should reject older ones.
+
+Write -- before a command that has flags. Without it, --endpoints, --ttl and the timeout and
+keepalive flags apply to the lock wherever they stand, unless the line already has them.
+Write the TLS and user flags before the command."
+)]
+pub struct Lock {
+    /// Lock name, optionally followed by a command to run while the lock is held
+    #[arg(value_name = "NAME", trailing_var_arg = true)]
+    pub(crate) args: Vec<OsString>,
+    /// TTL of the lock's lease, in seconds; the lock is released if it is not renewed for this long
+    #[arg(long, default_value_t = 10)]
+    pub(crate) ttl: i64,
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(mut_args(with_go_syntax))]
+#[command(
+    override_usage = "raft-kv elect [OPTIONS] <NAME> [VALUE]",
+    after_help = "Examples:
+  raft-kv elect scheduler host-1               campaign, then lead until Ctrl-C
+  raft-kv elect -l scheduler                   observe the leader"
+)]
+pub struct Elect {
+    /// Election name, and the value to publish as leader
+    #[arg(value_name = "NAME")]
+    pub(crate) args: Vec<OsString>,
+    /// Print the leader whenever it changes, without campaigning
+    #[arg(long, short = 'l')]
+    pub(crate) listen: bool,
+}
