@@ -1,7 +1,6 @@
 //! The keys that encrypt an archive: a file of age's post-quantum identities.
 
-use age::pq::{Identity, Recipient};
-use age::secrecy::ExposeSecret as _;
+use crate::cipher::{self, Secret};
 use aws_lc_rs::digest::{SHA256, digest};
 use std::fmt;
 use std::fs::File;
@@ -21,15 +20,19 @@ pub struct KeyId(pub(crate) [u8; 8]);
 
 pub(crate) struct Key {
     pub(crate) id: KeyId,
-    pub(crate) identity: Identity,
-    pub(crate) recipient: Recipient,
+    pub(crate) secret: Secret,
 }
 
 impl Keys {
     /// Returns the id of a new key, and the text of its file.
-    pub fn generate() -> (KeyId, String) {
-        let Key { id, identity, .. } = Key::of(Identity::generate());
-        (id, format!("# Raft-KV backup key {id}\n{}\n", identity.to_string().expose_secret()))
+    ///
+    /// # Errors
+    /// In a build without encryption.
+    pub fn generate() -> Result<(KeyId, String), String> {
+        cipher::require().map_err(|why| format!("cannot create a key: {why}"))?;
+        let text = Secret::generate();
+        let Key { id, .. } = Key::of(Secret::parse(&text).expect("a new key is valid"));
+        Ok((id, format!("# Raft-KV backup key {id}\n{text}\n")))
     }
 
     /// Reads a key file.
@@ -40,6 +43,7 @@ impl Keys {
         if path.to_string_lossy().contains("AGE-SECRET-KEY") {
             return Err("--backup-key-file holds a key; give it the path of a file".to_owned());
         }
+        cipher::require().map_err(|why| format!("cannot use --backup-key-file {path:?}: {why}"))?;
         let mut bytes = Vec::new();
         File::open(path)
             .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes))
@@ -63,12 +67,12 @@ impl Keys {
         for (number, line) in (1..).zip(text.split(['\r', '\n'])) {
             let key = line.split('#').next().unwrap_or_default().trim().trim_matches(['"', '\'']);
             if !key.is_empty() {
-                let wrong = |_| {
+                let wrong = || {
                     format!(
                         "line {number} is not a complete key of the form AGE-SECRET-KEY-PQ-1..."
                     )
                 };
-                keys.push(Key::of(key.parse().map_err(wrong)?));
+                keys.push(Key::of(Secret::parse(key).ok_or_else(wrong)?));
             }
         }
         if keys.is_empty() { Err("it has no key".to_owned()) } else { Ok(Keys(keys.into())) }
@@ -101,14 +105,9 @@ pub(crate) fn lacks_key(error: &io::Error) -> bool {
 }
 
 impl Key {
-    fn of(identity: Identity) -> Key {
-        let recipient = identity.to_public();
-        let hash = digest(&SHA256, recipient.to_string().as_bytes());
-        Key {
-            id: KeyId(*hash.as_ref().first_chunk().expect("a hash has 32 bytes")),
-            identity,
-            recipient,
-        }
+    fn of(secret: Secret) -> Key {
+        let hash = digest(&SHA256, secret.recipient().as_bytes());
+        Key { id: KeyId(*hash.as_ref().first_chunk().expect("a hash has 32 bytes")), secret }
     }
 }
 

@@ -11,6 +11,8 @@
 //! **Never**: delays a write of the cluster, or removes the last state that can be restored.
 
 mod catalog;
+#[cfg_attr(not(feature = "encryption"), path = "no_cipher.rs")]
+mod cipher;
 mod forks;
 mod history;
 mod keys;

@@ -6,7 +6,7 @@ use crate::keys::{KeyId, Keys, lacks_key};
 use aws_lc_rs::digest::{Context, Digest, SHA256};
 use bytes::Bytes;
 use object_store::PutPayload;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 
 const MAGIC: &[u8; 12] = b"RKV-ARCHIVE\n";
 const HEADER_BYTES: usize = MAGIC.len() + size_of::<u32>();
@@ -46,13 +46,14 @@ pub(crate) fn encode(
             // The header of age has 2 KiB, and each chunk of 64 KiB has a tag.
             let mut body = Vec::with_capacity(bytes_max + bytes_max / 4096 + 4096);
             body.extend(key.id.0);
-            let encryptor = age::Encryptor::with_recipients(std::iter::once(&key.recipient as _));
-            let encrypted = encryptor.map_err(io::Error::other)?.wrap_output(body)?;
             // Straight into the cipher, which saves a copy of the object in memory.
-            let mut writer = zstd::Encoder::new(encrypted, ZSTD_LEVEL)?;
-            writer.set_pledged_src_size(Some(content.len() as u64))?;
-            writer.write_all(&content)?;
-            (ENCRYPTED, writer.finish()?.finish()?.into())
+            let body = key.secret.encrypt(body, |encrypted| {
+                let mut writer = zstd::Encoder::new(encrypted, ZSTD_LEVEL)?;
+                writer.set_pledged_src_size(Some(content.len() as u64))?;
+                writer.write_all(&content)?;
+                writer.finish().map(drop)
+            })?;
+            (ENCRYPTED, body.into())
         }
     };
     let header = Bytes::from([&MAGIC[..], &version.to_le_bytes()].concat());
@@ -91,11 +92,8 @@ pub(crate) fn decode(path: &str, mut object: Bytes, keys: &Keys) -> io::Result<O
 
 fn decrypt(body: Bytes, keys: &Keys) -> io::Result<(KeyId, Vec<u8>)> {
     let (id, encrypted) = body.split_first_chunk().ok_or_else(|| corrupt("it names no key"))?;
-    let (key, mut compressed) = (keys.find(KeyId(*id))?, Vec::with_capacity(encrypted.len()));
-    let decryptor = age::Decryptor::new_buffered(encrypted).map_err(corrupt)?;
-    let mut reader = decryptor.decrypt(std::iter::once(&key.identity as _)).map_err(corrupt)?;
-    reader.read_to_end(&mut compressed).map_err(corrupt)?;
-    Ok((key.id, compressed))
+    let key = keys.find(KeyId(*id))?;
+    Ok((key.id, key.secret.decrypt(encrypted).map_err(corrupt)?))
 }
 
 fn decompress(frame: &[u8]) -> io::Result<Bytes> {

@@ -19,7 +19,7 @@ async fn write(node: &Node) -> Revision {
 #[tokio::test(start_paused = true)]
 async fn each_new_key_gets_a_full_base_and_old_keys_read_old_states() {
     let (node, (old_id, old), (new_id, new)) =
-        (Node::new().await, Keys::generate(), Keys::generate());
+        (Node::new().await, Keys::generate().unwrap(), Keys::generate().unwrap());
     let in_clear = write(&node).await;
     use_keys(&node, &[&old]);
     let with_old = write(&node).await;
@@ -41,11 +41,11 @@ async fn each_new_key_gets_a_full_base_and_old_keys_read_old_states() {
 
 #[tokio::test(start_paused = true)]
 async fn leader_without_the_key_uploads_nothing() {
-    let (node, (id, key)) = (Node::new().await, Keys::generate());
+    let (node, (id, key)) = (Node::new().await, Keys::generate().unwrap());
     use_keys(&node, &[&key]);
     write(&node).await;
     let bytes = node.bucket.bytes().await;
-    for other in ["", &Keys::generate().1] {
+    for other in ["", &Keys::generate().unwrap().1] {
         use_keys(&node, &[other]);
         node.upload(SCHEDULE, node.run(30, 1)).await;
         assert!(node.failure().contains(&id.to_string()));
@@ -59,7 +59,7 @@ async fn leader_without_the_key_uploads_nothing() {
 
 #[test]
 fn key_file_is_read_as_editors_save_it_and_errors_hold_no_key() {
-    let (id, text) = Keys::generate();
+    let (id, text) = Keys::generate().unwrap();
     let key = text.lines().last().unwrap();
     let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     let wide: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();

@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 pub(super) fn run(path: &Path) -> Result<(), String> {
-    let (id, text) = Keys::generate();
+    let (id, text) = Keys::generate()?;
     write_new(path, &text).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => {
             format!("{path:?} exists, and an archive may need its key; choose another name")

@@ -1,0 +1,37 @@
+//! The module `cipher` of a build without the feature `encryption`, in which no key can exist.
+
+use std::io::{self, Write};
+
+pub(crate) enum Secret {}
+
+pub(crate) fn require() -> Result<(), String> {
+    Err("this binary was built without the feature `encryption`; use a release, or build with the \
+         default features"
+        .to_owned())
+}
+
+impl Secret {
+    pub(crate) fn generate() -> String {
+        unreachable!("`require` comes first")
+    }
+
+    pub(crate) fn parse(_: &str) -> Option<Secret> {
+        None
+    }
+
+    pub(crate) fn recipient(&self) -> String {
+        match *self {}
+    }
+
+    pub(crate) fn encrypt(
+        &self,
+        _: Vec<u8>,
+        _: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<Vec<u8>> {
+        match *self {}
+    }
+
+    pub(crate) fn decrypt(&self, _: &[u8]) -> io::Result<Vec<u8>> {
+        match *self {}
+    }
+}
