@@ -16,12 +16,11 @@ use crate::limits::{bare_log_load, disk};
 use crate::programs::{Programs, target};
 use crate::row::Row;
 use crate::sample::Sample;
+use crate::scenarios::{self, failover, overwrites, restart, scaling};
 use crate::selection::Selection;
 use crate::settings::Settings;
 use crate::system::System;
-use crate::{
-    failover, interrupt, machine, measure, overwrites, report, restart, scaling, scenario,
-};
+use crate::{interrupt, machine, measure, report};
 
 /// Most measurements of one row, the first included.
 const ATTEMPTS_MAX: usize = 3;
@@ -98,7 +97,7 @@ fn measure(
     if selection.has("overwrites") {
         then(overwrites::measure(testbed, settings, findings))?;
     }
-    then(scenario::measure(testbed, settings, &selection.scenarios, findings))?;
+    then(scenarios::measure(testbed, settings, &selection.scenarios, findings))?;
     if selection.has("keys") {
         then(scaling::keys(testbed, settings, findings))?;
     }

@@ -1,11 +1,11 @@
 //! Resolves the names of `--only` to measurements.
 
-use crate::cloud::Cloud;
-use crate::costs::Cost;
 use crate::error::{Error, Result};
 use crate::load::LoadKind;
 use crate::row::Row;
-use crate::scenario::Scenario;
+use crate::scenarios::Scenario;
+use crate::scenarios::cloud::Cloud;
+use crate::scenarios::costs::Cost;
 use crate::settings::Settings;
 
 /// Names of the measurements besides rows and scenarios.

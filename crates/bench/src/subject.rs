@@ -3,12 +3,12 @@
 use crate::cluster::Testbed;
 use crate::error::{Error, Result};
 use crate::findings::Figure;
+use crate::measure;
 use crate::number_format::{bytes, micros, short};
 use crate::row::Row;
-use crate::scenario::{self, Scenario};
+use crate::scenarios::{self, Scenario, restart};
 use crate::settings::Settings;
 use crate::system::System;
-use crate::{measure, restart};
 
 /// A measurement that can be repeated on one build.
 pub enum Subject {
@@ -30,7 +30,7 @@ impl Subject {
         match self {
             Subject::Row(row) => measure_row(testbed, settings, row),
             Subject::Scenario(scenario) => {
-                Ok(scenario::at_system(testbed, &settings.scenarios, *scenario, system)?.figures)
+                Ok(scenarios::at_system(testbed, &settings.scenarios, *scenario, system)?.figures)
             }
             Subject::Restart => {
                 let found = restart::restarts(testbed, settings, system, settings.restart_keys)?;

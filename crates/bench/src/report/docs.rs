@@ -3,13 +3,13 @@
 use std::fs;
 
 use super::{plots, summary};
-use crate::cloud::Cloud;
-use crate::costs::Cost;
 use crate::error::{Context, Error, Result};
 use crate::findings::Findings;
-use crate::following::Follow;
 use crate::programs::root;
-use crate::scenario::Scenario;
+use crate::scenarios::Scenario;
+use crate::scenarios::cloud::Cloud;
+use crate::scenarios::costs::Cost;
+use crate::scenarios::following::Follow;
 
 const PERFORMANCE: &str = "docs/performance.md";
 

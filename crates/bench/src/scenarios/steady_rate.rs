@@ -1,12 +1,12 @@
 //! Measures the CPU time of puts that arrive at a fixed rate, far below the members' capacity.
 
-use crate::costs::without_errors;
 use crate::error::{Error, Result};
 use crate::findings::Figure;
 use crate::generator::{self, End};
 use crate::interrupt;
 use crate::load::{Load, LoadKind};
 use crate::number_format::{micros, short};
+use crate::scenarios::costs::without_errors;
 use crate::site::Site;
 
 /// Maximum number of puts in flight.

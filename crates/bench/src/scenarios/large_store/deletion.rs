@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use raft_kv_client::{Client, Delete, Options};
 
 use super::{POLL_INTERVAL, step_limit, store_bytes};
-use crate::costs::request;
 use crate::error::{Context, Error, Result};
 use crate::findings::Figure;
 use crate::number_format::{bytes, micros};
+use crate::scenarios::costs::request;
 use crate::site::{Site, block_on};
 use crate::system::System;
 use crate::{interrupt, putter};

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use self::minimum::Steps;
 use crate::cluster::{Delays, Layout};
-use crate::costs::without_errors;
 use crate::error::{Error, Result};
 use crate::findings::Figure;
 use crate::generator::{self, End};
 use crate::load::{Load, LoadKind};
 use crate::number_format::{micros, short};
+use crate::scenarios::costs::without_errors;
 use crate::site::Site;
 
 /// Members in the zones of one region, on network disks.

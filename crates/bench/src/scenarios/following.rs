@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use self::steady::{Put, Puts, put_and_watch, put_during, sleep};
 use crate::cluster::{Cluster, Layout, MEMBERS, run};
-use crate::costs::{STEP_LIMIT, drive, request, words};
 use crate::delay_proxy::DelayProxy;
 use crate::error::{Context, Error, Result};
 use crate::findings::Figure;
 use crate::generator::End;
 use crate::load::{Load, LoadKind};
 use crate::number_format::{bytes, count, micros, short};
+use crate::scenarios::costs::{STEP_LIMIT, drive, request, words};
 use crate::settings::ScenarioSizes;
 use crate::site::{Site, block_on, latency};
 use crate::system::System;

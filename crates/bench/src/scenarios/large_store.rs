@@ -7,12 +7,12 @@ mod page_cache;
 
 use std::time::{Duration, Instant};
 
-use crate::costs::without_errors;
 use crate::error::{Context, Error, Result};
 use crate::findings::{Figure, LoadReport, median};
 use crate::generator::{self, End};
 use crate::load::{Load, LoadKind};
 use crate::number_format::{bytes, micros, short};
+use crate::scenarios::costs::without_errors;
 use crate::settings::ScenarioSizes;
 use crate::site::Site;
 use crate::system::System;

@@ -4,7 +4,6 @@
 use std::time::{Duration, Instant};
 
 use crate::cluster::{Cluster, MEMBERS, Testbed};
-use crate::costs::without_errors;
 use crate::error::{Error, Result};
 use crate::findings::{CatchUpRound, Findings, Latencies, Overwrites};
 use crate::generator::{self, End};
@@ -13,6 +12,7 @@ use crate::load::{Load, LoadKind};
 use crate::prober::{Probe, Prober, quantile};
 use crate::report;
 use crate::sample::{CheckpointThreads, Sample};
+use crate::scenarios::costs::without_errors;
 use crate::settings::{OverwriteSettings, Settings};
 use crate::system::System;
 

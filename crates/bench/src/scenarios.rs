@@ -1,22 +1,36 @@
 //! Measures watches, leases, changes of members, one client and the costs of features: each scenario
 //! at fresh members of one system after the other.
 
+pub mod cloud;
+pub mod costs;
+pub mod failover;
+pub mod following;
+mod kubernetes;
+mod large_store;
+mod leases;
+mod members;
+mod memory;
+mod one_client;
+pub mod overwrites;
+pub mod restart;
+pub mod scaling;
+mod steady_rate;
+mod watches;
+
 use std::path::Path;
 
-use crate::cloud::Cloud;
+use self::cloud::Cloud;
+use self::costs::Cost;
+use self::following::Follow;
 use crate::cluster::{Layout, Testbed, Transport};
-use crate::costs::Cost;
 use crate::error::{Error, Result};
 use crate::findings::{Figure, Findings, ScenarioFindings, ScenarioResult};
-use crate::following::Follow;
 use crate::interrupt::failure_as_text;
 use crate::number_format::{bytes, count};
+use crate::report;
 use crate::settings::{ScenarioSizes, Settings};
 use crate::site::{Site, block_on};
 use crate::system::{BOTH, System};
-use crate::{
-    kubernetes, large_store, leases, members, memory, one_client, report, steady_rate, watches,
-};
 
 /// A load or a change of members, with figures of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
