@@ -1,32 +1,29 @@
-//! Clusters of three processes on this machine: starts them, finds the leader, kills them, and
-//! leaves none behind.
+//! A running cluster on this machine: finds its leader, kills and restarts its members, and leaves
+//! no process behind.
 
 mod certificates;
 mod changes;
 mod delayed_disk;
+mod processes;
+mod testbed;
 
 use std::fs::File;
-use std::io::Seek;
-use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Child;
 use std::time::{Duration, Instant};
 
 use proto::follow::State;
 use raft_kv_client::{Client, Options};
 use rustix::process::{Pid, Signal, kill_process};
-use server::settings::LocalMember;
 
-use self::certificates::Certificates;
 pub use self::delayed_disk::DelayedDisk;
-use crate::arguments::Setup;
+pub use self::processes::{Processes, command, run};
+pub use self::testbed::{Delays, Layout, Testbed, Transport};
 use crate::delay_proxy::DelayProxy;
 use crate::error::{Context, Error, Result};
-use crate::programs::{Programs, target};
+use crate::interrupt;
 use crate::system::System;
-use crate::{block_device, interrupt, machine};
 
 /// Number of members in a cluster.
 pub const MEMBERS: usize = 3;
@@ -36,269 +33,6 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 const ASK_INTERVAL: Duration = Duration::from_millis(20);
 /// Timeout of such a request.
 const ASK_LIMIT: Duration = Duration::from_secs(1);
-/// Number of ports, from the first one on, that are tried.
-const PORTS_MAX: u16 = 1000;
-
-/// Flags of etcd besides names and addresses: room for the load, and a log that has only warnings.
-const ETCD_FLAGS: [&str; 2] = ["--quota-backend-bytes=8589934592", "--log-level=warn"];
-
-/// The protection of a cluster's client and peer ports.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Transport {
-    Plain,
-    MutualTls,
-}
-
-/// The time that is added to the members' network and disks. Clients are never delayed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Delays {
-    /// Added to a round trip between two members.
-    pub round_trip: Option<Duration>,
-    /// The time of a sync. Each member then has a [`DelayedDisk`] of its own.
-    pub sync: Option<Duration>,
-}
-
-/// The size and the settings of a new cluster.
-pub struct Layout<'a> {
-    pub members: usize,
-    pub transport: Transport,
-    pub delays: Delays,
-    /// Returns more flags for the member with this data directory.
-    pub flags: &'a dyn Fn(&Path) -> Vec<String>,
-}
-
-impl Layout<'_> {
-    /// Three members in plain text.
-    pub const USUAL: Layout<'static> = Layout {
-        members: MEMBERS,
-        transport: Transport::Plain,
-        delays: Delays { round_trip: None, sync: None },
-        flags: &|_| Vec::new(),
-    };
-}
-
-/// Everything that clusters are made from: programs, a directory on a disk, and ports.
-pub struct Testbed {
-    pub programs: Programs,
-    pub data: tempfile::TempDir,
-    /// The disk that `data` is on.
-    pub device: Option<String>,
-    /// Whether members get SIGTERM at the end. An instrumented one writes its counts when it exits.
-    lets_members_exit: bool,
-    first_port: u16,
-    next_port: std::cell::Cell<u16>,
-}
-
-impl Testbed {
-    /// Creates the directory for the members' data, which is deleted when the value is dropped.
-    pub fn new(programs: Programs, setup: &Setup) -> Result<Testbed> {
-        Testbed::create(programs, setup, false)
-    }
-
-    /// Does the same for an instrumented build, on any file system.
-    pub fn for_training(programs: Programs, setup: &Setup) -> Result<Testbed> {
-        Testbed::create(programs, setup, true)
-    }
-
-    fn create(programs: Programs, setup: &Setup, is_training: bool) -> Result<Testbed> {
-        let below = setup.data.clone().unwrap_or(target()?);
-        let below = std::path::absolute(&below).context(below.display())?;
-        if !is_training {
-            machine::is_on_disk(&below)?;
-        }
-        std::fs::create_dir_all(&below).context(below.display())?;
-        let data = tempfile::Builder::new().prefix("compare-data-").tempdir_in(&below);
-        let data = data.context(below.display())?;
-        let (device, first_port) = (block_device::device_of(data.path()), setup.first_port);
-        let next_port = first_port.into();
-        Ok(Testbed {
-            programs,
-            data,
-            device,
-            lets_members_exit: is_training,
-            first_port,
-            next_port,
-        })
-    }
-
-    /// Finds a port that is free on loopback; reuses one only when all others were given out.
-    pub fn port(&self) -> Result<u16> {
-        for _ in 0..PORTS_MAX {
-            let port = self.next_port.get();
-            let step = (port - self.first_port + 1) % PORTS_MAX.min(u16::MAX - self.first_port);
-            self.next_port.set(self.first_port + step);
-            if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-                return Ok(port);
-            }
-        }
-        Err(Error(format!("no free port within {PORTS_MAX} from {}", self.first_port)))
-    }
-
-    /// Creates a directory that is deleted when the value is dropped.
-    pub fn folder(&self, name: &str) -> Result<tempfile::TempDir> {
-        let prefix = format!("{name}-");
-        let folder = tempfile::Builder::new().prefix(&prefix).tempdir_in(&self.data);
-        folder.context(self.data.path().display())
-    }
-
-    /// Starts a cluster and waits until every member serves.
-    pub fn start(&self, system: System) -> Result<Cluster> {
-        self.start_with(system, &Layout::USUAL)
-    }
-
-    /// Starts a cluster like [`Testbed::start`], with another layout.
-    pub fn start_with(&self, system: System, layout: &Layout<'_>) -> Result<Cluster> {
-        let mut cluster = self.launch(system, layout)?;
-        cluster.serves()?;
-        Ok(cluster)
-    }
-
-    /// Starts the processes of a cluster, without waiting until they serve.
-    pub fn launch(&self, system: System, layout: &Layout<'_>) -> Result<Cluster> {
-        let folder = self.folder(system.name())?;
-        let certificates = (layout.transport == Transport::MutualTls)
-            .then(|| Certificates::create(&self.programs.raft_kv, folder.path()))
-            .transpose()?;
-        let (mut locals, mut proxies, mut disks) = (Vec::new(), Vec::new(), Vec::new());
-        for n in 1..=layout.members {
-            let (name, host) = (format!("m{n}"), "127.0.0.1".to_owned());
-            let (client_port, peer_port) = (self.port()?, self.port()?);
-            if let Some(round_trip) = layout.delays.round_trip {
-                proxies.push(DelayProxy::start(&format!("{host}:{peer_port}"), round_trip / 2)?);
-            }
-            if let Some(sync) = layout.delays.sync {
-                disks.push(DelayedDisk::mount(self, &folder.path().join(&name), sync)?);
-            }
-            locals.push(LocalMember { name, host, client_port, peer_port });
-        }
-        let member = |(n, local): (usize, &LocalMember)| {
-            let data_dir = folder.path().join(&local.name);
-            let flags = member_flags(&locals, &proxies, n, &data_dir);
-            let flags = [flags, (layout.flags)(&data_dir)].concat();
-            let command = match (system, &certificates) {
-                (System::Empty, _) => self.empty(local.client_port),
-                (_, Some(certificates)) => self.member(system, certificates.secure(&flags)),
-                (_, None) => self.member(system, flags),
-            };
-            let log = folder.path().join(format!("{}.log", local.name));
-            MemberProcess::new(local.client_port, command, log)
-        };
-        let members = locals.iter().enumerate().map(member).collect();
-        let options = certificates.as_ref().map_or_else(Options::default, Certificates::options);
-        let client_flags = certificates.as_ref().map_or_else(Vec::new, Certificates::client_flags);
-        let (wait_limit, lets_members_exit) = (START_LIMIT, self.lets_members_exit);
-        let mut cluster = Cluster {
-            system,
-            options,
-            client_flags,
-            wait_limit,
-            lets_members_exit,
-            members,
-            _proxies: proxies,
-            disks,
-            folder,
-        };
-        cluster.members.iter_mut().try_for_each(MemberProcess::start)?;
-        Ok(cluster)
-    }
-
-    fn member(&self, system: System, flags: Vec<String>) -> Vec<String> {
-        let program = match system {
-            System::Etcd => &self.programs.etcd,
-            _ => &self.programs.raft_kv_server,
-        };
-        let more = if system == System::Etcd { &ETCD_FLAGS[..] } else { &[] };
-        let more = more.iter().map(|flag| (*flag).to_owned());
-        // A repeated flag takes its last value, so `flags` override etcd's usual ones.
-        program.iter().cloned().chain(more).chain(flags).collect()
-    }
-
-    fn empty(&self, port: u16) -> Vec<String> {
-        let this = self.programs.this.display().to_string();
-        vec![this, "null-server".to_owned(), format!("--listen=127.0.0.1:{port}")]
-    }
-}
-
-/// Returns the flags of the nth member. With `proxies`, each member advertises its proxy's port.
-fn member_flags(
-    locals: &[LocalMember],
-    proxies: &[DelayProxy],
-    n: usize,
-    data_dir: &Path,
-) -> Vec<String> {
-    let mut advertised = locals.to_vec();
-    for (member, proxy) in advertised.iter_mut().zip(proxies) {
-        member.peer_port = proxy.address.port();
-    }
-    let mut flags = advertised[n].flags(data_dir, &advertised);
-    flags.retain(|flag| !flag.starts_with("--listen-peer-urls="));
-    flags.push(format!("--listen-peer-urls={}", locals[n].peer_url()));
-    flags
-}
-
-/// Prepares a command that the kernel kills if this process is killed, where there is `setpriv`. It
-/// runs in a group of its own: a ctrl-C at the terminal is for this process, which then stops the
-/// others.
-pub fn command(words: &[String]) -> Command {
-    let setpriv = Path::new("/usr/bin/setpriv");
-    let mut command = if setpriv.exists() {
-        let mut command = Command::new(setpriv);
-        command.args(["--pdeathsig", "KILL", "--"]).arg(&words[0]);
-        command
-    } else {
-        Command::new(&words[0])
-    };
-    command.args(&words[1..]).process_group(0).stdin(Stdio::null());
-    // These could lead a member or a client to real data.
-    for (name, _) in std::env::vars_os() {
-        if ["ETCD", "RAFTKV_"].iter().any(|it| name.to_string_lossy().starts_with(it)) {
-            command.env_remove(name);
-        }
-    }
-    command
-}
-
-/// Runs a command to its end, and fails with its last line of errors unless it succeeds.
-pub fn run(words: &[String], limit: Duration) -> Result {
-    let what = words.join(" ");
-    let mut errors = tempfile::tempfile().context(&what)?;
-    let stderr = errors.try_clone().context(&what)?;
-    let mut child = command(words).stdout(Stdio::null()).stderr(stderr).spawn().context(&what)?;
-    let status = interrupt::wait(&mut child, limit, &what)?;
-    if status.success() {
-        return Ok(());
-    }
-    let text = errors.rewind().and_then(|()| std::io::read_to_string(errors)).context(&what)?;
-    Err(Error(format!("{what} ended ({status}): {}", text.lines().last().unwrap_or_default())))
-}
-
-/// Processes that are killed when the value is dropped.
-pub struct Processes(Vec<Child>);
-
-impl Processes {
-    /// Starts a process for each command line, and discards what they print.
-    pub fn start(commands: impl Iterator<Item = Vec<String>>) -> Result<Processes> {
-        let mut processes = Processes(Vec::new());
-        for words in commands {
-            let child = command(&words).stdout(Stdio::null()).spawn();
-            processes.0.push(child.context(&words[0])?);
-        }
-        Ok(processes)
-    }
-
-    pub fn pids(&self) -> Vec<u32> {
-        self.0.iter().map(Child::id).collect()
-    }
-}
-
-impl Drop for Processes {
-    fn drop(&mut self) {
-        for process in &mut self.0 {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-    }
-}
 
 /// One member, and its process while it runs.
 struct MemberProcess {
