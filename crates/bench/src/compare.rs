@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 
 use crate::arguments::Compare;
 use crate::cluster::{Cluster, Testbed, other_pids};
-use crate::error::{Context, Result};
-use crate::findings::{Findings, Measurement, PerSystem, noise};
+use crate::error::{Context, Error, Result};
+use crate::findings::{Findings, Measurement, PerSystem, ScenarioFindings, noise};
 use crate::interrupt::failure_as_text;
 use crate::limits::{bare_log_load, disk};
 use crate::programs::{Programs, target};
 use crate::row::Row;
 use crate::sample::Sample;
-use crate::scenarios::{self, failover, overwrites, restart, scaling};
+use crate::scenarios::{self, Scenario};
 use crate::selection::Selection;
 use crate::settings::Settings;
 use crate::system::System;
@@ -40,11 +40,12 @@ pub fn run(options: &Compare) -> Result {
     findings.incomplete = done.as_ref().err().map(ToString::to_string);
     report::write(&findings, &out)?;
     if settings.rounds > 1 {
-        println!("\n{}", report::docs::summary(&findings));
+        println!("\n{}", report::docs::render(&findings, report::Extent::Summary));
     }
     println!("tables, plots and numbers are in {}", out.display());
     done?;
-    if options.write_docs { report::docs::write(findings) } else { Ok(()) }
+    let sections = scenarios::own_sections();
+    if options.write_docs { report::docs::write(findings, &sections) } else { Ok(()) }
 }
 
 /// Runs part by part. If one fails, its error is printed and the others still run.
@@ -63,7 +64,7 @@ fn measure(
         }
         Ok(())
     };
-    if selection.has("limits") {
+    if selection.has_limits {
         then(limits(testbed, settings, findings))?;
     }
     if !selection.rows.is_empty() {
@@ -72,34 +73,8 @@ fn measure(
         }
         findings.rows.sort_by_key(|(row, _)| selection.rows.iter().position(|other| other == row));
     }
-    if selection.has("values") {
-        then(scaling::values(testbed, settings, findings))?;
-    }
-    if selection.has("failover") {
-        then(failover::measure(testbed, settings.failover_rounds, findings))?;
-    }
-    if selection.has("restart") {
-        then(restart::measure(
-            testbed,
-            settings,
-            settings.systems,
-            settings.restart_keys,
-            findings,
-        ))?;
-    }
-    let keys = settings.large_restart_keys;
-    if selection.has("restart-1m") {
-        then(restart::measure(testbed, settings, settings.systems, keys, findings))?;
-    }
-    if selection.has("restart-10m") {
-        then(restart::measure(testbed, settings, &[System::RaftKv], 10 * keys, findings))?;
-    }
-    if selection.has("overwrites") {
-        then(overwrites::measure(testbed, settings, findings))?;
-    }
-    then(scenarios::measure(testbed, settings, &selection.scenarios, findings))?;
-    if selection.has("keys") {
-        then(scaling::keys(testbed, settings, findings))?;
+    for (scenario, rounds) in &selection.scenarios {
+        then(scenario_rounds(testbed, settings, scenario, *rounds, findings))?;
     }
     failed
 }
@@ -174,6 +149,34 @@ fn in_turn(
         found.push((clusters[n].system, failure_as_text(measured)?));
     }
     Ok(found)
+}
+
+/// Measures a scenario at one system after the other, because both might not fit into memory. The
+/// systems take turns at going first.
+fn scenario_rounds(
+    testbed: &Testbed,
+    settings: &Settings,
+    scenario: &Scenario,
+    rounds: usize,
+    findings: &mut Findings,
+) -> Result {
+    let (name, mut systems) = (scenario.name, scenario.systems.to_vec());
+    let mut outcome = Ok(());
+    for _ in 0..rounds {
+        let mut found = Vec::new();
+        for &system in &systems {
+            let measured = failure_as_text(scenario.measure(testbed, &settings.scenarios, system))?;
+            if let (Err(why), true) = (&measured, scenario.is_required) {
+                outcome = Err(Error(format!("{name} failed at {}: {why}", system.name())));
+            }
+            found.push((system, measured));
+        }
+        systems.reverse();
+        let found = ScenarioFindings { name, title: scenario.title.clone(), found };
+        report::text::scenario(&found);
+        findings.scenarios.push(found);
+    }
+    outcome
 }
 
 fn idle(clusters: &[Cluster], time: Duration) -> Result<Vec<(System, f64)>> {

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::load::LoadKind;
 use crate::number_format::count;
 use crate::proc::Device;
 use crate::row::Row;
@@ -24,11 +23,6 @@ pub struct Findings {
     pub rows: Vec<(Row, PerSystem<Measurement>)>,
     pub syncs: Vec<Syncs>,
     pub commits: Vec<Commits>,
-    pub keys: Vec<(u64, PerSystem<AtKeys>)>,
-    pub values: Vec<(u32, PerSystem<Measurement>)>,
-    pub failover: Vec<(System, Vec<FailoverRound>)>,
-    pub restarts: Vec<(System, Restarts)>,
-    pub overwrites: PerSystem<Overwrites>,
     pub scenarios: Vec<ScenarioFindings>,
     /// Why the comparison ended early, if it did.
     pub incomplete: Option<String>,
@@ -38,85 +32,6 @@ pub struct Findings {
 /// shown.
 #[derive(Clone)]
 pub struct Machine(pub Vec<(&'static str, String)>);
-
-/// Results at a system that holds a certain number of keys.
-#[derive(Clone, Debug)]
-pub struct AtKeys {
-    /// Resident memory of a member beyond that of an empty one, divided by the number of keys.
-    pub bytes_per_key: f64,
-    pub loads: Vec<(LoadKind, Measurement)>,
-}
-
-/// One kill of a leader.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct FailoverRound {
-    /// Seconds from the signal to the first acknowledgement of a write that was sent after it.
-    pub seconds: f64,
-    /// Writes sent to the survivors, from half a second before the kill on.
-    pub sent: u64,
-    /// Writes that were answered with an error.
-    pub refused: u64,
-    /// Writes that were not answered in time.
-    pub unanswered: u64,
-}
-
-/// Starts of a member that was killed.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Restarts {
-    /// Keys that the member has, with values of 256 bytes.
-    pub keys: u64,
-    /// Seconds from each start to the first linearizable read, ascending.
-    pub seconds: Vec<f64>,
-    /// Resident memory of a follower before the first kill.
-    pub running_bytes: u64,
-    /// The most resident memory of any start, until that read.
-    pub peak_bytes: u64,
-}
-
-impl Restarts {
-    /// Returns the median of the seconds.
-    pub fn median(&self) -> f64 {
-        self.seconds.get(self.seconds.len() / 2).copied().unwrap_or_default()
-    }
-}
-
-/// A cluster whose keys were written again and again, and whose history was compacted meanwhile.
-#[derive(Clone, Debug)]
-pub struct Overwrites {
-    /// Bytes of all keys and their newest values.
-    pub live_bytes: u64,
-    /// Bytes of the largest directory of a member, at each second.
-    pub directory: Vec<u64>,
-    /// Bytes that a member wrote for each byte of a key or value.
-    pub written_each: f64,
-    /// The latencies of the puts of all rounds together: in one round a single stall of the machine decides a percentile.
-    pub latencies: Latencies,
-    pub rounds: Vec<CatchUpRound>,
-}
-
-/// A steady load, during which a member leaves, returns and catches up.
-#[derive(Clone, Debug)]
-pub struct CatchUpRound {
-    pub latencies: Latencies,
-    /// Seconds from the return of that member until it had caught up.
-    pub catch_up_seconds: f64,
-    /// The 99th percentile of each second, in microseconds.
-    pub by_second: Vec<u64>,
-}
-
-/// Latencies of puts beside a steady load. Each is the 99th percentile, in microseconds.
-#[derive(Clone, Debug)]
-pub struct Latencies {
-    pub quiet: u64,
-    /// While a member writes a checkpoint; 0 for a system that has none.
-    pub beside_checkpoint: u64,
-    /// While a member is down. Each put then waits for the slower of the two others, as it does beside a catch-up.
-    pub with_member_down: u64,
-    /// While a member that was paused catches up; 0 in a round in which it was killed.
-    pub beside_catch_up: u64,
-    /// While a member that was killed starts and catches up; 0 in a round in which it was paused.
-    pub beside_start_and_catch_up: u64,
-}
 
 /// The results of a scenario.
 pub struct ScenarioFindings {
@@ -135,24 +50,37 @@ pub struct ScenarioResult {
 }
 
 /// One number of a scenario.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Figure {
-    pub name: &'static str,
-    /// Infinite if what was measured did not end in time.
+    pub name: String,
+    /// NaN if it was not measured, and infinite if it timed out.
     pub value: f64,
     pub show: fn(f64) -> String,
     pub higher_is_better: bool,
+    /// Whether summaries, and thus the documents, leave the figure out.
+    pub is_detail: bool,
+    /// The values that `value` summarizes, in its unit and in the order of time; often none.
+    pub series: Vec<f64>,
 }
 
 impl Figure {
     /// Creates a cost, such as a time or a size: lower is better.
-    pub fn new(name: &'static str, value: f64, show: fn(f64) -> String) -> Figure {
-        Figure { name, value, show, higher_is_better: false }
+    pub fn new(name: impl Into<String>, value: f64, show: fn(f64) -> String) -> Figure {
+        let (name, series) = (name.into(), Vec::new());
+        Figure { name, value, show, higher_is_better: false, is_detail: false, series }
     }
 
     /// Creates a throughput: higher is better.
-    pub fn rate(name: &'static str, value: f64) -> Figure {
-        Figure { name, value, show: count, higher_is_better: true }
+    pub fn rate(name: &str, value: f64) -> Figure {
+        Figure { higher_is_better: true, ..Figure::new(name, value, count) }
+    }
+
+    pub fn detail(self) -> Figure {
+        Figure { is_detail: true, ..self }
+    }
+
+    pub fn with_series(self, series: Vec<f64>) -> Figure {
+        Figure { series, ..self }
     }
 }
 
@@ -273,20 +201,9 @@ impl Findings {
             rows: Vec::new(),
             syncs: Vec::new(),
             commits: Vec::new(),
-            keys: Vec::new(),
-            values: Vec::new(),
-            failover: Vec::new(),
-            restarts: Vec::new(),
-            overwrites: Vec::new(),
             scenarios: Vec::new(),
             incomplete: None,
         }
-    }
-
-    /// The result of a system in the row of this name.
-    pub fn row(&self, name: &str, system: System) -> Option<&Measurement> {
-        let (_, found) = self.rows.iter().find(|(row, _)| row.name() == name)?;
-        of(found, system)
     }
 }
 
@@ -302,12 +219,12 @@ pub fn noise(found: &PerSystem<Measurement>) -> Option<f64> {
     noise.reduce(f64::max)
 }
 
-/// The recovery time at this quantile, in seconds.
-pub fn quantile_of(rounds: &[FailoverRound], quantile: f64) -> f64 {
-    let mut seconds: Vec<f64> = rounds.iter().map(|round| round.seconds).collect();
-    seconds.sort_by(f64::total_cmp);
-    let last = seconds.len().saturating_sub(1);
-    seconds.get((last as f64 * quantile).round() as usize).copied().unwrap_or(0.0)
+/// Returns the value at a quantile from 0 to 1, without interpolation, or NaN if there are none.
+pub fn quantile(values: &[f64], at: f64) -> f64 {
+    let mut values = values.to_vec();
+    values.sort_by(f64::total_cmp);
+    let at = (values.len() as f64 * at) as usize;
+    values.get(at).or(values.last()).copied().unwrap_or(f64::NAN)
 }
 
 /// Returns the median of the values that were measured, or NaN if there are none.

@@ -21,10 +21,10 @@ type Pair = [Vec<Figure>; 2];
 /// Prints the figures of both builds. Fails if any figure of CPU time grew too much.
 pub fn run(options: &Regression) -> Result {
     interrupt::listen()?;
-    let subjects = options.only.iter().map(|name| Subject::named(name));
+    let settings = Settings::sized(&options.setup);
+    let subjects = options.only.iter().map(|name| Subject::named(name, &settings));
     let subjects = subjects.collect::<Result<Vec<_>>>()?;
     let baseline = server_command(&existing(&options.baseline)?);
-    let settings = Settings::sized(&options.setup);
     let mut testbed = Testbed::new(Programs::without_etcd(&options.setup)?, &options.setup)?;
     let builds = [testbed.programs.raft_kv_server.clone(), baseline];
     let mut regressions = Vec::new();

@@ -1,17 +1,17 @@
 //! Writes the results for people and for programs.
 
-mod columns;
 mod distance;
 pub mod docs;
 mod json;
+mod lines;
 mod markdown;
 mod plot;
 mod plots;
-mod summary;
 pub mod text;
 
 use std::path::Path;
 
+pub use self::markdown::Extent;
 use crate::error::{Context, Result};
 use crate::findings::Findings;
 
@@ -22,8 +22,8 @@ pub fn write(findings: &Findings, out: &Path) -> Result {
         std::fs::write(&path, text).context(path.display())
     };
     file("compare.json", &format!("{:#}\n", json::findings(findings)))?;
-    file("compare.md", &markdown::findings(findings))?;
-    file("summary.md", &docs::summary(findings))?;
+    file("compare.md", &(docs::render(findings, Extent::All) + &plots::links(findings, "")))?;
+    file("summary.md", &docs::render(findings, Extent::Summary))?;
     for chart in plots::all(findings) {
         file(chart.file_name, &chart.svg)?;
     }

@@ -1,6 +1,7 @@
 //! The rows of a comparison: one load each, measured at one system after the other.
 
 use crate::load::{Load, LoadKind};
+use crate::number_format::count;
 
 /// Numbers of clients in a full run.
 const CLIENTS: [u32; 5] = [1, 16, 64, 256, 1000];
@@ -50,7 +51,7 @@ impl Row {
     }
 
     /// Returns the size of the values in whole KiB.
-    pub fn value_kib(&self) -> u32 {
+    fn value_kib(&self) -> u32 {
         self.load.value_bytes >> 10
     }
 
@@ -63,6 +64,20 @@ impl Row {
                 format!("{kind}-{}-{}k", self.load.clients, self.value_kib())
             }
             (None, Target::Spread) => format!("{kind}-{}", self.load.clients),
+        }
+    }
+
+    /// Describes the row with its clients.
+    pub fn title(&self) -> String {
+        let (kind, clients) = (self.load.kind.title(), self.load.clients);
+        match (self.load.rate, self.target) {
+            (Some(rate), _) => format!("{kind}, at a fixed {}/s", count(f64::from(rate))),
+            (None, Target::Leader) => format!("{kind}, {clients} clients at the leader"),
+            _ if self.has_large_values() => {
+                format!("{kind} of {} KiB, {clients} clients", self.value_kib())
+            }
+            (None, Target::Spread) if clients == 1 => format!("{kind}, 1 client"),
+            (None, Target::Spread) => format!("{kind}, {clients} clients"),
         }
     }
 

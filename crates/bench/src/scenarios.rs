@@ -1,272 +1,277 @@
-//! Measures watches, leases, changes of members, one client and the costs of features: each scenario
-//! at fresh members of one system after the other.
+//! The table of scenarios: measurements that start on a new cluster and return figures.
 
-pub mod cloud;
-pub mod costs;
-pub mod failover;
-pub mod following;
+mod cloud;
+mod costs;
+mod failover;
+mod following;
 mod kubernetes;
 mod large_store;
 mod leases;
 mod members;
 mod memory;
 mod one_client;
-pub mod overwrites;
-pub mod restart;
-pub mod scaling;
+mod overwrites;
+mod restart;
+mod scaling;
 mod steady_rate;
 mod watches;
 
 use std::path::Path;
 
-use self::cloud::Cloud;
-use self::costs::Cost;
-use self::following::Follow;
-use crate::cluster::{Layout, Testbed, Transport};
+use self::Group::{Cloud, Costs, Headline, HeadlineOnce, Usual};
+use self::costs::{backups, gateway, sharing, users};
+use crate::cluster::{Delays, Layout, Testbed, Transport};
 use crate::error::{Error, Result};
-use crate::findings::{Figure, Findings, ScenarioFindings, ScenarioResult};
-use crate::interrupt::failure_as_text;
-use crate::number_format::{bytes, count};
-use crate::report;
-use crate::settings::{ScenarioSizes, Settings};
+use crate::findings::{Figure, ScenarioResult};
+use crate::number_format::{bytes, count, round};
+use crate::settings::{QUICK, ScenarioSizes, Settings};
 use crate::site::{Site, block_on};
 use crate::system::{BOTH, System};
 
-/// A load or a change of members, with figures of its own.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scenario {
-    OneKey,
-    OwnKeys,
-    IdleWatchers,
-    LateWatcher,
-    StalledStream,
-    PrefixWatchers,
-    Kubernetes,
-    Renewals,
-    Expiry,
-    LargeLease,
-    Join,
-    Replace,
-    RollingRestart,
-    OneClient,
-    Steady200,
-    Steady2000,
-    Memory,
-    LargeStore,
-    Cost(Cost),
-    Follow(Follow),
-    Cloud(Cloud),
+const RAFT_KV: &[System] = &[System::RaftKv];
+
+/// Returns all scenarios with the sizes of `settings`, in the order in which they run. A name has
+/// one row for each of its sizes.
+// This function is long because it is a table.
+pub fn all(settings: &Settings) -> Vec<Scenario> {
+    let (sizes, systems, overwriting) = (settings.scenarios, settings.systems, settings.overwrites);
+    let Settings { windows, keys_windows, failover_rounds, restart_rounds, .. } = *settings;
+    let number = |number: u64| count(number as f64);
+    let size = |keys: u64, each: u32| bytes(keys as f64 * f64::from(each));
+    let (watchers, tenants) = (number(sizes.watchers), number(sizes.tenants));
+    let restored = size(sizes.restored_keys, backups::VALUE_BYTES);
+
+    let values = settings.value_bytes.iter().map(|&value_bytes| {
+        row("values", &[Usual], format!("Puts of {}, by size of values", size(1, value_bytes)))
+            .once()
+            .run(move |site| scaling::values(site, value_bytes, windows))
+    });
+    let keys = settings.keys.iter().map(|&keys| {
+        row("keys", &[Usual], format!("{} keys", round(keys)))
+            .once()
+            .run(move |site| scaling::keys(site, keys, keys_windows))
+    });
+    let restart = |name, groups, keys, systems| {
+        row(name, groups, format!("Restart with {} keys", round(keys)))
+            .of(systems)
+            .once()
+            .required()
+            .run(move |site| restart::measure(site, keys, restart_rounds))
+    };
+    let cloud = |name, members, delays| {
+        row(name, &[Cloud], cloud::title(members, delays))
+            .members(members)
+            .delays(delays)
+            .run(move |site| cloud::measure(site, delays))
+    };
+    let others = [
+        row("failover", &[Usual, Headline], format!("Failover, {failover_rounds} rounds"))
+            .once()
+            .required()
+            .run(move |site| failover::measure(site, failover_rounds)),
+        restart("restart", &[Usual], settings.restart_keys, systems),
+        restart("restart-1m", &[Headline], settings.large_restart_keys, systems),
+        restart("restart-10m", &[Headline], 10 * settings.large_restart_keys, RAFT_KV),
+        row("overwrites", &[Usual], format!("Overwriting {} keys", number(overwriting.keys)))
+            .of(systems)
+            .once()
+            .run(move |site| overwrites::measure(site, &overwriting)),
+        row("watch-one-key", &[Usual], format!("{watchers} watchers of one key"))
+            .run(|site| block_on(watches::one_key(site))),
+        row("watch-own-keys", &[Usual], watches::own_keys_title(&sizes))
+            .run(|site| block_on(watches::own_keys(site))),
+        row("watch-idle", &[Usual], format!("{} idle watchers", number(sizes.idle_watchers)))
+            .run(|site| block_on(watches::idle(site))),
+        row(
+            "watch-late",
+            &[Usual],
+            format!("A watcher {} revisions behind", number(sizes.revisions)),
+        )
+        .run(|site| block_on(watches::late(site))),
+        row("watch-stalled", &[Usual], watches::stalled_title(&sizes))
+            .run(|site| block_on(watches::stalled(site))),
+        row("watch-prefix", &[Usual, Headline], "Puts of 2 KiB with five prefix watchers")
+            .run(|site| block_on(watches::prefix(site))),
+        row("kubernetes", &[Usual, Headline], "Kubernetes-shaped load over mutual TLS")
+            .transport(Transport::MutualTls)
+            .run(|site| block_on(kubernetes::measure(site))),
+        row("lease-renewals", &[Usual], "Renewing 1,024 leases on 64 streams")
+            .run(|site| block_on(leases::renewals(site))),
+        row("lease-expiry", &[Usual], format!("{} leases expiring together", number(sizes.leases)))
+            .run(|site| block_on(leases::expiry(site))),
+        row("lease-revoke", &[Usual], leases::revoke_title(&sizes))
+            .run(|site| block_on(leases::revoke(site))),
+        row("member-join", &[Usual, HeadlineOnce], members::join_title(&sizes)).run(members::join),
+        row("member-replace", &[Usual], "Replacing each member in turn").run(members::replace),
+        row("member-restart", &[Usual], "Rolling restart").run(members::restart),
+        row("one-client", &[Usual, HeadlineOnce], one_client::title(&sizes))
+            .run(|site| block_on(one_client::measure(site))),
+        row("steady-200", &[Usual], "Puts of 2 KiB at a steady 200/s")
+            .run(|site| steady_rate::measure(site, 200)),
+        row("steady-2000", &[Usual], "Puts of 2 KiB at a steady 2,000/s")
+            .run(|site| steady_rate::measure(site, 2000)),
+        // etcd's resident memory is mostly its mapped file, which the kernel may evict.
+        row("memory", &[Usual, HeadlineOnce], memory::title(&sizes))
+            .of(RAFT_KV)
+            .run(|site| block_on(memory::measure(site))),
+        row("cost-users", &[Costs], format!("Mutual TLS with one or {tenants} users"))
+            .run(|site| users::measure(site)),
+        // etcd has no quotas of prefixes, no fair shares and no continuous backup.
+        row("cost-quotas", &[Costs], format!("{tenants} quotas and an audit log"))
+            .of(RAFT_KV)
+            .run(|site| sharing::quotas(site)),
+        row("cost-lists", &[Costs], sharing::lists_title(&sizes))
+            .of(RAFT_KV)
+            .members(1)
+            .run(|site| sharing::lists(site)),
+        row("cost-gateway", &[Costs], "Puts through the JSON gateway")
+            .run(|site| block_on(gateway::measure(site))),
+        row("cost-backup", &[Costs], format!("Encrypted backup, and a restore of {restored}"))
+            .of(RAFT_KV)
+            .run(|site| backups::continuous(site)),
+        row("cost-snapshot", &[Costs], format!("A snapshot of {restored}"))
+            .members(1)
+            .run(backups::snapshot),
+        row("large-store", &[], large_store::title(&sizes))
+            .of(systems)
+            .members(1)
+            .flags(large_store::flags)
+            .run(large_store::measure),
+        row("follow-etcd", &[], following::etcd_title())
+            .following(System::Etcd)
+            .run(following::etcd),
+        row("follow-large", &[], following::copy_title(&sizes))
+            .following(System::Etcd)
+            .members(1)
+            .run(|site| following::copy(site)),
+        row("follow-standby", &[], following::standby_title())
+            .following(System::RaftKv)
+            .members(1)
+            .run(following::standby),
+        cloud("cloud-zones-3", 3, cloud::ZONES),
+        cloud("cloud-zones-5", 5, cloud::ZONES),
+        cloud("cloud-regions-3", 3, cloud::REGIONS),
+        cloud("cloud-regions-5", 5, cloud::REGIONS),
+    ];
+    values.chain(others).chain(keys).collect()
 }
+
+/// Returns the names of the scenarios that docs/performance.md has apart from the main results.
+pub fn own_sections() -> Vec<&'static str> {
+    let is_main = |it: &Scenario| it.groups.contains(&Usual) || it.groups.contains(&Headline);
+    all(&QUICK).into_iter().filter(|it| !is_main(it)).map(|it| it.name).collect()
+}
+
+/// A set of scenarios that are selected together.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Group {
+    /// Selected by a run without `--only`.
+    Usual,
+    Headline,
+    /// Selected by `headline` too, but for one round only, because they take long.
+    HeadlineOnce,
+    Costs,
+    Cloud,
+}
+
+/// A row of the table.
+pub struct Scenario {
+    pub name: &'static str,
+    pub groups: &'static [Group],
+    /// A description with the sizes.
+    pub title: String,
+    /// The systems that get figures.
+    pub systems: &'static [System],
+    /// Whether the scenario has one round, whatever `--rounds` is.
+    pub is_once: bool,
+    /// Whether a failure fails the whole run, instead of being listed in its report.
+    pub is_required: bool,
+    /// The system of the site's cluster, if the scenario measures a follower of that cluster.
+    source: Option<System>,
+    layout: Layout<'static>,
+    flags: fn(System, &ScenarioSizes) -> Vec<String>,
+    function: Box<Function>,
+}
+
+type Function = dyn Fn(&mut Site<'_>) -> Result<Vec<Figure>>;
 
 impl Scenario {
-    /// The scenarios of a run without `--only`: all but the costs, `large-store`, following and
-    /// the cloud.
-    pub const ALL: [Scenario; 17] = [
-        Scenario::OneKey,
-        Scenario::OwnKeys,
-        Scenario::IdleWatchers,
-        Scenario::LateWatcher,
-        Scenario::StalledStream,
-        Scenario::PrefixWatchers,
-        Scenario::Kubernetes,
-        Scenario::Renewals,
-        Scenario::Expiry,
-        Scenario::LargeLease,
-        Scenario::Join,
-        Scenario::Replace,
-        Scenario::RollingRestart,
-        Scenario::OneClient,
-        Scenario::Steady200,
-        Scenario::Steady2000,
-        Scenario::Memory,
-    ];
-
-    /// Finds the scenario with this name.
-    pub fn named(name: &str) -> Option<Scenario> {
-        // Releases up to fc0957e had a simpler load under this name.
-        let name = if name == "control-plane" { "kubernetes" } else { name };
-        Scenario::with_optional().find(|scenario| scenario.name() == name)
+    pub fn is_named(&self, name: &str) -> bool {
+        // Releases up to fc0957e had a simpler load under the name `control-plane`.
+        self.name == if name == "control-plane" { "kubernetes" } else { name }
     }
 
-    /// Returns all scenarios, including those that run only when they are named.
-    pub fn with_optional() -> impl Iterator<Item = Scenario> {
-        let costs = Scenario::ALL.into_iter().chain(Cost::ALL.map(Scenario::Cost));
-        let others =
-            Follow::ALL.map(Scenario::Follow).into_iter().chain(Cloud::ALL.map(Scenario::Cloud));
-        costs.chain([Scenario::LargeStore]).chain(others)
-    }
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Scenario::OneKey => "watch-one-key",
-            Scenario::OwnKeys => "watch-own-keys",
-            Scenario::IdleWatchers => "watch-idle",
-            Scenario::LateWatcher => "watch-late",
-            Scenario::StalledStream => "watch-stalled",
-            Scenario::PrefixWatchers => "watch-prefix",
-            Scenario::Kubernetes => "kubernetes",
-            Scenario::Renewals => "lease-renewals",
-            Scenario::Expiry => "lease-expiry",
-            Scenario::LargeLease => "lease-revoke",
-            Scenario::Join => "member-join",
-            Scenario::Replace => "member-replace",
-            Scenario::RollingRestart => "member-restart",
-            Scenario::OneClient => "one-client",
-            Scenario::Steady200 => "steady-200",
-            Scenario::Steady2000 => "steady-2000",
-            Scenario::Memory => "memory",
-            Scenario::LargeStore => "large-store",
-            Scenario::Cost(cost) => cost.name(),
-            Scenario::Follow(follow) => follow.name(),
-            Scenario::Cloud(cloud) => cloud.name,
+    /// Runs the scenario once, on a new cluster.
+    pub fn measure(
+        &self,
+        testbed: &Testbed,
+        sizes: &ScenarioSizes,
+        system: System,
+    ) -> Result<ScenarioResult> {
+        let system = self.source.unwrap_or(system);
+        if system == System::Etcd && testbed.programs.etcd.is_empty() {
+            return Err(Error(format!("{} needs etcd; use `bench compare`", self.name)));
         }
-    }
-
-    /// Describes the scenario with its sizes.
-    fn title(self, sizes: &ScenarioSizes) -> String {
-        let number = |number: u64| count(number as f64);
-        let watchers = number(sizes.watchers);
-        match self {
-            Scenario::OneKey => format!("{watchers} watchers of one key"),
-            Scenario::OwnKeys => {
-                format!(
-                    "{watchers} watchers with one key each, {} connections",
-                    number(sizes.connections)
-                )
-            }
-            Scenario::IdleWatchers => format!("{} idle watchers", number(sizes.idle_watchers)),
-            Scenario::LateWatcher => {
-                format!("A watcher {} revisions behind", number(sizes.revisions))
-            }
-            Scenario::StalledStream => {
-                format!("A stalled watch stream, {} changes of 1 MiB", sizes.large_values)
-            }
-            Scenario::PrefixWatchers => "Puts of 2 KiB with five prefix watchers".to_owned(),
-            Scenario::Kubernetes => "Kubernetes-shaped load over mutual TLS".to_owned(),
-            Scenario::Memory => format!(
-                "{} in values of 4 KiB",
-                bytes((sizes.memory_keys * memory::PAYLOAD_BYTES) as f64)
-            ),
-            Scenario::Renewals => "Renewing 1,024 leases on 64 streams".to_owned(),
-            Scenario::Expiry => format!("{} leases expiring together", number(sizes.leases)),
-            Scenario::LargeLease => {
-                format!("Revoking a lease with {} keys", number(sizes.lease_keys))
-            }
-            Scenario::Join => format!(
-                "Joining a cluster with {} of data",
-                bytes(sizes.join_keys as f64 * f64::from(members::VALUE_BYTES))
-            ),
-            Scenario::LargeStore => {
-                format!("{} store", bytes(large_store::store_bytes(sizes) as f64))
-            }
-            Scenario::Cost(cost) => cost.title(sizes),
-            Scenario::Follow(follow) => follow.title(sizes),
-            Scenario::Cloud(cloud) => cloud.title(),
-            Scenario::Steady200 => "Puts of 2 KiB at a steady 200/s".to_owned(),
-            Scenario::Steady2000 => "Puts of 2 KiB at a steady 2,000/s".to_owned(),
-            Scenario::Replace => "Replacing each member in turn".to_owned(),
-            Scenario::RollingRestart => "Rolling restart".to_owned(),
-            Scenario::OneClient => {
-                format!("First {} puts of a new cluster, 1 client", number(sizes.single_puts))
-            }
-        }
-    }
-
-    fn run(self, site: &mut Site<'_>) -> Result<Vec<Figure>> {
-        match self {
-            Scenario::OneKey => block_on(watches::one_key(site)),
-            Scenario::OwnKeys => block_on(watches::own_keys(site)),
-            Scenario::IdleWatchers => block_on(watches::idle(site)),
-            Scenario::LateWatcher => block_on(watches::late(site)),
-            Scenario::StalledStream => block_on(watches::stalled(site)),
-            Scenario::PrefixWatchers => block_on(watches::prefix(site)),
-            Scenario::Kubernetes => block_on(kubernetes::measure(site)),
-            Scenario::Renewals => block_on(leases::renewals(site)),
-            Scenario::Expiry => block_on(leases::expiry(site)),
-            Scenario::LargeLease => block_on(leases::revoke(site)),
-            Scenario::Join => members::join(site),
-            Scenario::Replace => members::replace(site),
-            Scenario::RollingRestart => members::restart(site),
-            Scenario::OneClient => block_on(one_client::measure(site)),
-            Scenario::Steady200 => steady_rate::measure(site, 200),
-            Scenario::Steady2000 => steady_rate::measure(site, 2000),
-            Scenario::Memory => block_on(memory::measure(site)),
-            Scenario::LargeStore => large_store::measure(site),
-            Scenario::Cost(cost) => cost.measure(site),
-            Scenario::Follow(follow) => follow.measure(site),
-            Scenario::Cloud(cloud) => cloud.measure(site),
-        }
-    }
-
-    fn systems(self, settings: &Settings) -> Vec<System> {
-        match self {
-            // etcd's resident memory is mostly its mapped file, which the kernel may evict.
-            Scenario::Memory => vec![System::RaftKv],
-            // etcd has no quotas of prefixes, no fair shares and no continuous backup.
-            Scenario::Cost(Cost::Quotas | Cost::Lists | Cost::Backup) => vec![System::RaftKv],
-            Scenario::Follow(_) => vec![System::RaftKv],
-            Scenario::LargeStore => settings.systems.into(),
-            _ => BOTH.into(),
-        }
-    }
-
-    fn layout(self) -> Layout<'static> {
-        match self {
-            Scenario::Kubernetes => Layout { transport: Transport::MutualTls, ..Layout::USUAL },
-            Scenario::Cost(Cost::Lists | Cost::Snapshot)
-            | Scenario::LargeStore
-            | Scenario::Follow(Follow::Large | Follow::Standby) => {
-                Layout { members: 1, ..Layout::USUAL }
-            }
-            Scenario::Cloud(cloud) => cloud.layout(),
-            _ => Layout::USUAL,
-        }
+        let flags = |_: &Path| (self.flags)(system, sizes);
+        let mut site =
+            Site::start(testbed, sizes, system, &Layout { flags: &flags, ..self.layout })?;
+        let before = site.sample()?;
+        let figures = (self.function)(&mut site)?;
+        Ok(ScenarioResult { figures, usage: site.sample()?.since(&before) })
     }
 }
 
-/// Measures scenarios, one after the other, each in its number of rounds.
-pub fn measure(
-    testbed: &Testbed,
-    settings: &Settings,
-    scenarios: &[(Scenario, usize)],
-    findings: &mut Findings,
-) -> Result {
-    for &(scenario, rounds) in scenarios {
-        let mut systems = scenario.systems(settings);
-        for _ in 0..rounds {
-            let mut found = Vec::new();
-            for &system in &systems {
-                let measured = at_system(testbed, &settings.scenarios, scenario, system);
-                found.push((system, failure_as_text(measured)?));
-            }
-            systems.reverse();
-            let title = scenario.title(&settings.scenarios);
-            let found = ScenarioFindings { name: scenario.name(), title, found };
-            report::text::scenario(&found);
-            findings.scenarios.push(found);
-        }
+/// Begins a row for both systems, on three members in plain text. [`Scenario::run`] completes it.
+fn row(name: &'static str, groups: &'static [Group], title: impl Into<String>) -> Scenario {
+    Scenario {
+        name,
+        groups,
+        title: title.into(),
+        systems: &BOTH,
+        is_once: false,
+        is_required: false,
+        source: None,
+        layout: Layout::USUAL,
+        flags: |_, _| Vec::new(),
+        function: Box::new(|_| unreachable!("every row of the table has a function")),
     }
-    Ok(())
 }
 
-/// Runs a scenario once, on a new cluster.
-pub fn at_system(
-    testbed: &Testbed,
-    sizes: &ScenarioSizes,
-    scenario: Scenario,
-    system: System,
-) -> Result<ScenarioResult> {
-    let flags = |_: &Path| match scenario {
-        Scenario::LargeStore => large_store::flags(system, sizes),
-        _ => Vec::new(),
-    };
-    let layout = Layout { flags: &flags, ..scenario.layout() };
-    let system = if let Scenario::Follow(follow) = scenario { follow.source() } else { system };
-    if system == System::Etcd && testbed.programs.etcd.is_empty() {
-        return Err(Error(format!("{} needs etcd; use `bench compare`", scenario.name())));
+/// The optional columns of the table.
+impl Scenario {
+    fn of(self, systems: &'static [System]) -> Scenario {
+        Scenario { systems, ..self }
     }
-    let mut site = Site::start(testbed, sizes, system, &layout)?;
-    let before = site.sample()?;
-    let figures = scenario.run(&mut site)?;
-    Ok(ScenarioResult { figures, usage: site.sample()?.since(&before) })
+
+    fn once(self) -> Scenario {
+        Scenario { is_once: true, ..self }
+    }
+
+    fn required(self) -> Scenario {
+        Scenario { is_required: true, ..self }
+    }
+
+    fn following(self, source: System) -> Scenario {
+        Scenario { systems: RAFT_KV, source: Some(source), ..self }
+    }
+
+    fn members(self, members: usize) -> Scenario {
+        Scenario { layout: Layout { members, ..self.layout }, ..self }
+    }
+
+    fn transport(self, transport: Transport) -> Scenario {
+        Scenario { layout: Layout { transport, ..self.layout }, ..self }
+    }
+
+    fn delays(self, delays: Delays) -> Scenario {
+        Scenario { layout: Layout { delays, ..self.layout }, ..self }
+    }
+
+    fn flags(self, flags: fn(System, &ScenarioSizes) -> Vec<String>) -> Scenario {
+        Scenario { flags, ..self }
+    }
+
+    fn run(self, function: impl Fn(&mut Site<'_>) -> Result<Vec<Figure>> + 'static) -> Scenario {
+        Scenario { function: Box::new(function), ..self }
+    }
 }

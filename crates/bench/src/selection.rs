@@ -3,38 +3,21 @@
 use crate::error::{Error, Result};
 use crate::load::LoadKind;
 use crate::row::Row;
-use crate::scenarios::Scenario;
-use crate::scenarios::cloud::Cloud;
-use crate::scenarios::costs::Cost;
+use crate::scenarios::{self, Group, Scenario};
 use crate::settings::Settings;
 
-/// Names of the measurements besides rows and scenarios.
-const PARTS: [&str; 6] = ["limits", "keys", "values", "failover", "restart", "overwrites"];
-/// Parts that take minutes, and run only when they are named.
-const LARGE_PARTS: [&str; 2] = ["restart-1m", "restart-10m"];
+/// The names that select a group of scenarios.
+const GROUPS: [(&str, Group); 3] =
+    [("headline", Group::Headline), ("costs", Group::Costs), ("cloud", Group::Cloud)];
 
-/// The measurements that the name `headline` selects.
-const HEADLINE: [&str; 12] = [
-    "limits",
-    "put-1",
-    "put-16",
-    "put-64",
-    "put-256",
-    "get-256",
-    "put-64-16k",
-    "failover",
-    "restart-1m",
-    "restart-10m",
-    "watch-prefix",
-    "kubernetes",
-];
-/// Long scenarios that `headline` selects too. They get one round, unless they are also named.
-const HEADLINE_ONCE: [Scenario; 3] = [Scenario::Join, Scenario::OneClient, Scenario::Memory];
+/// The measurements that `headline` selects besides scenarios.
+const HEADLINE: [&str; 7] =
+    ["limits", "put-1", "put-16", "put-64", "put-256", "get-256", "put-64-16k"];
 
 /// The selected measurements, in the order in which they run.
 pub struct Selection {
+    pub has_limits: bool,
     pub rows: Vec<Row>,
-    parts: Vec<&'static str>,
     /// Each scenario with its number of rounds.
     pub scenarios: Vec<(Scenario, usize)>,
 }
@@ -42,74 +25,78 @@ pub struct Selection {
 impl Selection {
     /// Selects the named measurements, or the usual ones if there are no names.
     pub fn new(only: &[String], settings: &Settings) -> Result<Selection> {
-        let usual = if settings.full { Row::all() } else { Row::few() };
-        if only.is_empty() {
-            let scenarios = Scenario::ALL.map(|scenario| (scenario, settings.rounds)).into();
-            return Ok(Selection { rows: usual, parts: PARTS.into(), scenarios });
-        }
-        if let Some(name) = only.iter().find(|name| !is_known(name)) {
+        let scenarios = scenarios::all(settings);
+        if let Some(name) = only.iter().find(|name| !is_known(name, &scenarios)) {
             return Err(Error(format!("there is no measurement called {name}: see --help")));
         }
-        let is_headline = only.iter().any(|name| name == "headline");
         let mut names: Vec<&str> = only.iter().map(String::as_str).collect();
+        let groups = GROUPS.into_iter().filter(|(name, _)| names.contains(name));
+        let mut groups: Vec<Group> = groups.map(|(_, group)| group).collect();
+        if only.is_empty() {
+            names.extend(LoadKind::ALL.map(LoadKind::name));
+            names.push("limits");
+            groups.push(Group::Usual);
+        }
+        let is_headline = groups.contains(&Group::Headline);
         if is_headline {
             names.extend(HEADLINE);
         }
-        if names.contains(&"costs") {
-            names.extend(Cost::ALL.map(Cost::name));
-        }
-        if names.contains(&"cloud") {
-            names.extend(Cloud::ALL.map(|cloud| cloud.name));
-        }
+        let usual = if settings.full { Row::all() } else { Row::few() };
         let rows = Row::all().into_iter().filter(|row| {
             names.contains(&row.name().as_str())
                 || names.contains(&row.load.kind.name()) && usual.contains(row)
         });
-        let parts = PARTS.into_iter().chain(LARGE_PARTS).filter(|part| names.contains(part));
-        let scenarios = Scenario::with_optional().filter_map(|scenario| {
-            match names.iter().any(|name| Scenario::named(name) == Some(scenario)) {
-                true => Some((scenario, settings.rounds)),
-                false => {
-                    (is_headline && HEADLINE_ONCE.contains(&scenario)).then_some((scenario, 1))
-                }
-            }
+        let scenarios = scenarios.into_iter().filter_map(|scenario| {
+            let is_named = names.iter().any(|name| scenario.is_named(name))
+                || groups.iter().any(|group| scenario.groups.contains(group));
+            let is_implied = is_headline && scenario.groups.contains(&Group::HeadlineOnce);
+            let rounds = if is_named && !scenario.is_once { settings.rounds } else { 1 };
+            (is_named || is_implied).then_some((scenario, rounds))
         });
         Ok(Selection {
+            has_limits: names.contains(&"limits"),
             rows: rows.collect(),
-            parts: parts.collect(),
             scenarios: scenarios.collect(),
         })
     }
-
-    /// Returns whether the part with this name is selected.
-    pub fn has(&self, part: &str) -> bool {
-        self.parts.contains(&part)
-    }
 }
 
-fn is_known(name: &str) -> bool {
-    ["headline", "costs", "cloud"].contains(&name)
+fn is_known(name: &str, scenarios: &[Scenario]) -> bool {
+    name == "limits"
+        || GROUPS.iter().any(|(group, _)| *group == name)
         || LoadKind::ALL.iter().any(|kind| kind.name() == name)
         || Row::all().iter().any(|row| row.name() == name)
-        || Scenario::named(name).is_some()
-        || PARTS.contains(&name)
-        || LARGE_PARTS.contains(&name)
+        || scenarios.iter().any(|scenario| scenario.is_named(name))
 }
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory;
+
     use super::*;
+    use crate::arguments::Program;
     use crate::settings::{FULL, QUICK};
 
     fn selection(only: &[&str], settings: &Settings) -> Result<Selection> {
         Selection::new(&only.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>(), settings)
     }
 
+    /// Returns the name and the rounds of each selected scenario.
+    fn rounds(only: &[&str], settings: &Settings) -> Vec<(&'static str, usize)> {
+        let scenarios = selection(only, settings).unwrap().scenarios;
+        scenarios.iter().map(|(scenario, rounds)| (scenario.name, *rounds)).collect()
+    }
+
+    fn count(only: &[&str], prefix: &str) -> usize {
+        rounds(only, &QUICK).iter().filter(|(name, _)| name.starts_with(prefix)).count()
+    }
+
     #[test]
     fn named_measurements_are_selected() {
         let one = selection(&["put-1000", "failover"], &QUICK).unwrap();
         assert_eq!(one.rows.iter().map(Row::name).collect::<Vec<_>>(), ["put-1000"]);
-        assert_eq!(one.parts, ["failover"]);
+        assert!(!one.has_limits);
+        assert_eq!(rounds(&["put-1000", "failover"], &QUICK), [("failover", 1)]);
         let kind = selection(&["get"], &QUICK).unwrap();
         assert_eq!(kind.rows.len(), 3);
         assert_eq!(selection(&[], &FULL).unwrap().rows.len(), Row::all().len());
@@ -118,35 +105,29 @@ mod tests {
 
     #[test]
     fn headline_repeats_long_scenarios_only_if_they_are_named() {
-        assert!(HEADLINE.into_iter().all(is_known));
-        let found = selection(&["headline", "memory"], &Settings { rounds: 5, ..QUICK }).unwrap();
-        for expected in [(Scenario::Kubernetes, 5), (Scenario::Memory, 5), (Scenario::Join, 1)] {
-            assert!(found.scenarios.contains(&expected), "{expected:?}");
-        }
+        assert!(HEADLINE.into_iter().all(|name| is_known(name, &[])));
+        let found = rounds(&["headline", "memory"], &Settings { rounds: 5, ..QUICK });
+        let once = ["failover", "restart-1m", "restart-10m"].map(|name| (name, 1));
+        assert_eq!(found[..3], once);
+        assert_eq!(found[3..5], [("watch-prefix", 5), ("kubernetes", 5)]);
+        assert_eq!(found[5..], [("member-join", 1), ("one-client", 1), ("memory", 5)]);
     }
 
     #[test]
     fn costs_are_measured_only_if_they_are_named() {
-        let costs = |only| {
-            let scenarios = selection(only, &QUICK).unwrap().scenarios;
-            scenarios.iter().filter(|(it, _)| matches!(it, Scenario::Cost(_))).count()
-        };
+        let costs = |only| count(only, "cost-");
         assert_eq!([costs(&[]), costs(&["cost-backup"]), costs(&["costs"])], [0, 1, 6]);
     }
 
     #[test]
     fn cloud_scenarios_are_measured_only_if_they_are_named() {
-        let clouds = |only| {
-            let scenarios = selection(only, &QUICK).unwrap().scenarios;
-            scenarios.iter().filter(|(it, _)| matches!(it, Scenario::Cloud(_))).count()
-        };
+        let clouds = |only| count(only, "cloud-");
         assert_eq!([clouds(&[]), clouds(&["cloud-zones-5"]), clouds(&["cloud"])], [0, 1, 4]);
     }
 
     #[test]
     fn large_store_is_measured_only_if_it_is_named() {
-        let has =
-            |only| selection(only, &QUICK).unwrap().scenarios.contains(&(Scenario::LargeStore, 1));
+        let has = |only| rounds(only, &QUICK).contains(&("large-store", 1));
         assert_eq!(
             [has(&[]), has(&["costs", "headline"]), has(&["large-store"])],
             [false, false, true]
@@ -155,7 +136,16 @@ mod tests {
 
     #[test]
     fn released_name_control_plane_selects_kubernetes() {
-        let found = selection(&["control-plane"], &QUICK).unwrap();
-        assert_eq!(found.scenarios, [(Scenario::Kubernetes, 1)]);
+        assert_eq!(rounds(&["control-plane"], &QUICK), [("kubernetes", 1)]);
+    }
+
+    #[test]
+    fn help_lists_every_scenario() {
+        let help = Program::command().find_subcommand_mut("compare").unwrap().render_help();
+        let help = help.to_string();
+        let words: Vec<_> = help.split([' ', ',', ';', '\n']).collect();
+        for Scenario { name, .. } in scenarios::all(&QUICK) {
+            assert!(words.contains(&name), "{name}");
+        }
     }
 }

@@ -6,7 +6,7 @@ use crate::findings::Figure;
 use crate::measure;
 use crate::number_format::{bytes, micros, short};
 use crate::row::Row;
-use crate::scenarios::{self, Scenario, restart};
+use crate::scenarios::{self, Scenario};
 use crate::settings::Settings;
 use crate::system::System;
 
@@ -14,31 +14,26 @@ use crate::system::System;
 pub enum Subject {
     Row(Row),
     Scenario(Scenario),
-    Restart,
 }
 
 impl Subject {
-    pub fn named(name: &str) -> Result<Subject> {
-        let row = Row::all().into_iter().find(|row| row.name() == name).map(Subject::Row);
-        row.or(Scenario::named(name).map(Subject::Scenario))
-            .or((name == "restart").then_some(Subject::Restart))
-            .ok_or_else(|| Error(format!("there is no measurement called {name}: see --help")))
+    pub fn named(name: &str, settings: &Settings) -> Result<Subject> {
+        if let Some(row) = Row::all().into_iter().find(|row| row.name() == name) {
+            return Ok(Subject::Row(row));
+        }
+        let mut named = scenarios::all(settings).into_iter().filter(|it| it.is_named(name));
+        match (named.next(), named.next()) {
+            (Some(scenario), None) => Ok(Subject::Scenario(scenario)),
+            (Some(_), _) => Err(Error(format!("{name} has several sizes; use `bench compare`"))),
+            (None, _) => Err(Error(format!("there is no measurement called {name}: see --help"))),
+        }
     }
 
     pub fn measure(&self, testbed: &Testbed, settings: &Settings) -> Result<Vec<Figure>> {
-        let system = System::RaftKv;
         match self {
             Subject::Row(row) => measure_row(testbed, settings, row),
             Subject::Scenario(scenario) => {
-                Ok(scenarios::at_system(testbed, &settings.scenarios, *scenario, system)?.figures)
-            }
-            Subject::Restart => {
-                let found = restart::restarts(testbed, settings, system, settings.restart_keys)?;
-                Ok(vec![
-                    Figure::new("time to the first read", found.median() * 1e6, micros),
-                    Figure::new("memory beforehand", found.running_bytes as f64, bytes),
-                    Figure::new("peak memory of a start", found.peak_bytes as f64, bytes),
-                ])
+                Ok(scenario.measure(testbed, &settings.scenarios, System::RaftKv)?.figures)
             }
         }
     }

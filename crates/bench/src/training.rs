@@ -63,7 +63,7 @@ pub fn run(setup: &Setup) -> Result {
     let testbed = Testbed::for_training(programs, setup)?;
     for (done, name) in MIX.into_iter().enumerate() {
         eprintln!("training {} of {}: {name}", done + 1, MIX.len());
-        Subject::named(name)?.measure(&testbed, &SETTINGS)?;
+        Subject::named(name, &SETTINGS)?.measure(&testbed, &SETTINGS)?;
     }
     Ok(())
 }
@@ -74,6 +74,6 @@ mod tests {
 
     #[test]
     fn each_load_of_the_mix_exists() {
-        assert!(MIX.into_iter().all(|name| Subject::named(name).is_ok()));
+        assert!(MIX.into_iter().all(|name| Subject::named(name, &SETTINGS).is_ok()));
     }
 }

@@ -1,7 +1,6 @@
 //! Summarizes how far each row of Raft-KV is from the empty server and from the bare log.
 
 use super::markdown::table;
-use super::summary::load_title;
 use crate::findings::{Findings, Measurement, PerSystem, of};
 use crate::load::LoadKind;
 use crate::number_format::{count, ratio, short};
@@ -42,6 +41,6 @@ fn cells(findings: &Findings, (row, found): &(Row, PerSystem<Measurement>)) -> O
         ],
     };
     let limits = [figures(System::Empty), log];
-    let cells = std::iter::once(load_title(row)).chain(limits.into_iter().flat_map(against));
+    let cells = std::iter::once(row.title()).chain(limits.into_iter().flat_map(against));
     limits.iter().any(Option::is_some).then(|| cells.collect())
 }

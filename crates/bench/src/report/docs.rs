@@ -2,54 +2,47 @@
 
 use std::fs;
 
-use super::{plots, summary};
+use super::markdown::{self, Extent};
+use super::plots;
 use crate::error::{Context, Error, Result};
 use crate::findings::Findings;
 use crate::programs::root;
-use crate::scenarios::Scenario;
-use crate::scenarios::cloud::Cloud;
-use crate::scenarios::costs::Cost;
-use crate::scenarios::following::Follow;
 
 const PERFORMANCE: &str = "docs/performance.md";
 
 /// Flags whose values are paths on the machine of the run.
 const PATH_FLAGS: [&str; 4] = ["--etcd", "--raft-kv", "--data", "--out"];
 
-/// Writes each optional scenario into its own section. If the run has other figures, writes
+/// Writes each scenario of `sections` into its own section. If the run has other figures, writes
 /// their summary, and the headline figures if it has them all.
-pub fn write(mut findings: Findings) -> Result {
-    for section in sections() {
+pub fn write(mut findings: Findings, sections: &[&str]) -> Result {
+    for &section in sections {
         let mut own = Findings::new(findings.full, findings.machine.clone());
         own.scenarios = findings.scenarios.extract_if(.., |it| it.name == section).collect();
-        if summary::has_figures(&own) {
-            rewrite(PERFORMANCE, Some(section), &summary::render_briefly(&own, &own_command()))?;
+        if markdown::has_figures(&own) {
+            rewrite(PERFORMANCE, Some(section), &render(&own, Extent::Section))?;
         }
     }
-    if !summary::has_figures(&findings) {
+    if !markdown::has_figures(&findings) {
         return Ok(());
     }
     for chart in plots::all(&findings) {
         let path = root().join("docs/images").join(chart.file_name);
         fs::write(&path, chart.svg).context(path.display())?;
     }
-    rewrite(PERFORMANCE, None, &(summary(&findings) + &plots::links(&findings, "images/")))?;
-    let Some(table) = summary::headline(&findings) else {
+    let summary = render(&findings, Extent::Summary);
+    rewrite(PERFORMANCE, None, &(summary + &plots::links(&findings, "images/")))?;
+    let Some(table) = markdown::headline(&findings) else {
         println!("README.md is unchanged: a headline figure is missing; use --only headline");
         return Ok(());
     };
     rewrite("README.md", None, &table)
 }
 
-/// Renders the summary of this run, with its command line.
-pub fn summary(findings: &Findings) -> String {
-    summary::render(findings, &own_command())
-}
-
-/// Returns the names of the scenarios that have a section of their own.
-fn sections() -> impl Iterator<Item = &'static str> {
-    let others = Follow::ALL.map(Follow::name).into_iter().chain([Scenario::LargeStore.name()]);
-    Cost::ALL.map(Cost::name).into_iter().chain(others).chain(Cloud::ALL.map(|cloud| cloud.name))
+/// Renders the results of this run, with its command line.
+pub fn render(findings: &Findings, extent: Extent) -> String {
+    let words = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+    markdown::render(findings, &command(words), extent)
 }
 
 /// Returns the marks around the figures of a section, or around all others.
@@ -68,10 +61,6 @@ fn rewrite(path: &str, section: Option<&str>, new: &str) -> Result {
     fs::write(&document, text).context(document.display())?;
     println!("wrote {}", document.display());
     Ok(())
-}
-
-fn own_command() -> String {
-    command(std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()))
 }
 
 /// Returns the command line that repeats this run, without local paths.
@@ -115,7 +104,8 @@ mod tests {
 
     #[test]
     fn documents_have_their_marks() {
-        let own = sections().map(|name| (PERFORMANCE, Some(name)));
+        let own =
+            crate::scenarios::own_sections().into_iter().map(|name| (PERFORMANCE, Some(name)));
         for (path, section) in [(PERFORMANCE, None), ("README.md", None)].into_iter().chain(own) {
             let text = fs::read_to_string(root().join(path)).unwrap();
             assert!(replaced(&text, &marks(section), "").is_some(), "{path}: {section:?}");

@@ -2,10 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::findings::{
-    AtKeys, CatchUpRound, Commits, FailoverRound, Findings, Latencies, Measurement, Overwrites,
-    PerSystem, ScenarioResult, Syncs, of,
-};
+use crate::findings::{Commits, Findings, Measurement, PerSystem, ScenarioResult, Syncs, of};
 use crate::row::Row;
 use crate::system::System;
 
@@ -20,27 +17,6 @@ pub fn findings(findings: &Findings) -> Value {
         "rows": findings.rows.iter().map(|(row, found)| of_row(row, found)).collect::<Vec<_>>(),
         "disk_syncs": findings.syncs.iter().map(syncs).collect::<Vec<_>>(),
         "bare_log": findings.commits.iter().map(commits).collect::<Vec<_>>(),
-        "values": findings.values.iter().map(|(value_bytes, found)| {
-            json!({ "value_bytes": value_bytes, "systems": systems(found, measured) })
-        }).collect::<Vec<_>>(),
-        "keys": findings.keys.iter().map(|(keys, found)| {
-            json!({ "keys": keys, "systems": systems(found, at_keys) })
-        }).collect::<Vec<_>>(),
-        "failover": findings.failover.iter().map(|(system, rounds)| {
-            (system.name(), rounds.iter().map(round).collect::<Vec<_>>())
-        }).collect::<Value>(),
-        "restart": findings.restarts.iter().map(|(system, found)| {
-            // Results for a second number of keys must not replace those for the first.
-            let is_first_size = found.keys == findings.restarts[0].1.keys;
-            let size = if is_first_size { String::new() } else { format!("-{}", found.keys) };
-            (format!("{}{size}", system.name()), json!({
-                "keys": found.keys,
-                "seconds": found.seconds,
-                "running_bytes": found.running_bytes,
-                "peak_bytes": found.peak_bytes,
-            }))
-        }).collect::<Value>(),
-        "overwrites": systems(&findings.overwrites, overwrites),
         "scenarios": findings.scenarios.iter().map(|one| {
             let systems = systems(&one.found, scenario);
             json!({ "name": one.name, "title": one.title, "systems": systems })
@@ -78,38 +54,14 @@ fn systems<T>(found: &PerSystem<T>, show: fn(&T) -> Value) -> Value {
     shown.collect::<Value>()
 }
 
-fn overwrites(found: &Overwrites) -> Value {
-    json!({
-        "live_bytes": found.live_bytes,
-        "directory_bytes_by_second": found.directory,
-        "bytes_written_per_byte": found.written_each,
-        "latencies": latencies(&found.latencies),
-        "rounds": found.rounds.iter().map(catch_up_round).collect::<Vec<_>>(),
-    })
-}
-
-fn catch_up_round(round: &CatchUpRound) -> Value {
-    json!({
-        "latencies": latencies(&round.latencies),
-        "catch_up_seconds": round.catch_up_seconds,
-        "p99_us_by_second": round.by_second,
-    })
-}
-
-fn latencies(latencies: &Latencies) -> Value {
-    json!({
-        "p99_us": latencies.quiet,
-        "p99_us_beside_checkpoint": latencies.beside_checkpoint,
-        "p99_us_with_member_down": latencies.with_member_down,
-        "p99_us_beside_catch_up": latencies.beside_catch_up,
-        "p99_us_beside_start_and_catch_up": latencies.beside_start_and_catch_up,
-    })
-}
-
-/// Shows each figure as a number, and as text with its unit.
+/// Shows each figure as a number, as text with its unit, and with its series if it has one.
 fn scenario(found: &ScenarioResult) -> Value {
     let figures = found.figures.iter().map(|figure| {
-        (figure.name, json!({ "value": figure.value, "text": (figure.show)(figure.value) }))
+        let mut shown = json!({ "value": figure.value, "text": (figure.show)(figure.value) });
+        if !figure.series.is_empty() {
+            shown["series"] = json!(figure.series);
+        }
+        (figure.name.as_str(), shown)
     });
     json!({ "figures": figures.collect::<Value>(), "noisy": found.usage.is_noisy() })
 }
@@ -140,11 +92,6 @@ fn measured(one: &Measurement) -> Value {
     })
 }
 
-fn at_keys(one: &AtKeys) -> Value {
-    let loads = one.loads.iter().map(|(kind, found)| (kind.name(), measured(found)));
-    json!({ "bytes_per_key": one.bytes_per_key, "loads": loads.collect::<Value>() })
-}
-
 fn syncs(syncs: &Syncs) -> Value {
     json!({
         "writers": syncs.writers,
@@ -164,14 +111,5 @@ fn commits(commits: &Commits) -> Value {
         "cpu_us_per_record": commits.cpu_micros_each,
         "foreign_cores": commits.usage.foreign_cores,
         "noisy": commits.is_noisy(),
-    })
-}
-
-fn round(round: &FailoverRound) -> Value {
-    json!({
-        "seconds": round.seconds,
-        "sent": round.sent,
-        "refused": round.refused,
-        "unanswered": round.unanswered,
     })
 }

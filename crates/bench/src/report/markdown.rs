@@ -1,44 +1,79 @@
-//! Writes the results as Markdown tables.
+//! Renders the results as Markdown, with each figure once.
 
-use super::columns::{BYTES_WRITTEN, CPU, Column, P99, RESOURCES, SPEED, figures};
-use super::plots;
-use crate::findings::{
-    AtKeys, CatchUpRound, FailoverRound, Findings, Measurement, Overwrites, PerSystem,
-    ScenarioResult, noise, of, quantile_of,
-};
-use crate::load::LoadKind;
-use crate::number_format::{bytes, count, micros, ratio, round as rounded, short};
-use crate::row::{Row, Target};
-use crate::system::{BOTH, System};
+use super::distance;
+use super::lines::{self, Line, Standing};
+use crate::findings::{Findings, Measurement, PerSystem, ScenarioResult, noise};
+use crate::number_format::{count, micros, short};
 
-/// With fewer keys than this, a member's buffers take more memory than its keys.
-const MEMORY_KEYS_MIN: u64 = 100_000;
+/// The README's figures: the start and the end of a line's label, and its label in the README.
+const HEADLINE: [(&str, &str, &str); 5] = [
+    ("Kubernetes", "updates/s", "Kubernetes-shaped updates per second, 2 KiB objects, mutual TLS"),
+    ("Puts, 1 client:", "p50", "Put latency, 1 client, median"),
+    ("Puts, 256 clients:", "requests/s", "Puts per second, 256 clients"),
+    ("Linearizable gets, 256 clients:", "requests/s", "Linearizable gets per second, 256 clients"),
+    ("Failover", "median", "Leader killed to next write, median"),
+];
 
-/// Writes all results, with links to the plots in the same directory.
-pub fn findings(findings: &Findings) -> String {
-    let mut text = String::new();
-    if let Some(why) = &findings.incomplete {
-        text += &format!("**Incomplete: it ended early ({why}).**\n\n");
+const SECTIONS: [(Standing, &str); 3] = [
+    (Standing::AheadOrLevel, "Where Raft-KV is ahead or level"),
+    (Standing::Behind, "Where etcd is ahead"),
+    (Standing::OneSystem, "Measured on one system only"),
+];
+
+/// The part of the results that is rendered.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Extent {
+    /// One table without details, for a section with few figures.
+    Section,
+    /// No details, and the figures grouped by which system is ahead.
+    Summary,
+    All,
+}
+
+/// Renders the results. `command` is the command line that repeats the run.
+pub fn render(findings: &Findings, command: &str, extent: Extent) -> String {
+    let mut text = introduction(findings, command);
+    let mut lines = lines::all(findings);
+    lines.retain(|line| extent == Extent::All || !line.figure.is_detail);
+    match extent {
+        Extent::Section => return text + "\n" + &figures(lines.iter()),
+        Extent::Summary => {
+            for (standing, heading) in SECTIONS {
+                let lines = lines.iter().filter(|line| line.standing() == Some(standing));
+                if lines.clone().next().is_some() {
+                    text += &format!("\n### {heading}\n\n{}", figures(lines));
+                }
+            }
+        }
+        Extent::All => {
+            if let Some(why) = &findings.incomplete {
+                text += &format!("\n**Incomplete: it ended early ({why}).**\n");
+            }
+            text += &format!("\n{}{}{}", figures(lines.iter()), idle(findings), limits(findings));
+        }
     }
-    let settings = if findings.full { "full" } else { "quick" };
-    text += &format!("A {settings} run.\n\n");
-    let machine = findings.machine.0.iter();
-    let machine = machine.map(|(name, value)| vec![(*name).to_owned(), value.clone()]);
-    text += &table(&["", ""], machine);
-    if !findings.idle.is_empty() {
-        let each = findings
-            .idle
-            .iter()
-            .map(|(system, cores)| format!("{} of {}", short(*cores), system.name()));
-        let each = each.collect::<Vec<_>>().join(", ");
-        text += &format!("\nThree idle members use, in cores: {each}.\n");
-    }
-    text += &plots::links(findings, "");
-    text += &rows(findings);
-    text += &against_limits(findings);
-    text += &values(findings);
-    text += &keys(findings);
-    text + &failover(findings) + &restarts(findings) + &overwrites(findings) + &scenarios(findings)
+    text + &distance::render(findings) + &problems(findings)
+}
+
+/// Returns whether the summary has any figure.
+pub fn has_figures(findings: &Findings) -> bool {
+    lines::all(findings).iter().any(|line| !line.figure.is_detail)
+}
+
+/// Renders the README's table, if the run has all its figures for both systems.
+pub fn headline(findings: &Findings) -> Option<String> {
+    let lines = lines::all(findings);
+    let row = |(start, end, label): (&str, &str, &str)| {
+        let line =
+            lines.iter().find(|it| it.label.starts_with(start) && it.label.ends_with(end))?;
+        let [ours, theirs, _] = line.texts();
+        line.ratio().is_finite().then(|| vec![label.to_owned(), ours, theirs])
+    };
+    let rows = HEADLINE.into_iter().map(row).collect::<Option<Vec<_>>>()?;
+    let about = |name| Some(&findings.machine.0.iter().find(|(other, _)| *other == name)?.1);
+    let commit = format!("Measured at commit {}", about("commit")?);
+    let etcd = about("etcd")?.replace(" Version:", "");
+    Some(table(&[&commit, "Raft-KV", &etcd], rows.into_iter()))
 }
 
 pub fn table(heading: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
@@ -50,69 +85,60 @@ pub fn table(heading: &[&str], rows: impl Iterator<Item = Vec<String>>) -> Strin
     text
 }
 
-/// Shows our value, theirs, and the ratio.
-fn triple(found: &PerSystem<Measurement>, (_, figure, show): Column) -> String {
-    let at = |system| of(found, system).and_then(figure);
-    let shown = |value: Option<f64>| value.map_or_else(|| "–".to_owned(), show);
-    let (ours, theirs) = (at(System::RaftKv), at(System::Etcd));
-    let ratio = ours.zip(theirs).map_or("–".to_owned(), |(ours, theirs)| ratio(ours, theirs));
-    format!("{} · {} · **{ratio}**", shown(ours), shown(theirs))
+fn introduction(findings: &Findings, command: &str) -> String {
+    let machine = findings.machine.0.iter().map(|(name, value)| format!("{name}: {value}"));
+    let (size, machine) =
+        (if findings.full { "full" } else { "quick" }, machine.collect::<Vec<_>>());
+    format!("One {size} run ({}):\n\n```\n{command}\n```\n", machine.join("; "))
 }
 
-fn rows(findings: &Findings) -> String {
-    let mut text = String::new();
-    for kind in LoadKind::ALL {
-        let of_kind: Vec<_> =
-            findings.rows.iter().filter(|(row, _)| row.load.kind == kind).collect();
-        if of_kind.is_empty() {
-            continue;
-        }
-        text += &format!("\n### {}\n\n", kind.title());
-        let mut heading = vec!["clients"];
-        heading.extend(SPEED.iter().map(|(name, ..)| *name));
-        heading.push("remarks");
-        text += &table(
-            &heading,
-            of_kind.iter().map(|(row, found)| {
-                let mut cells = vec![label(row)];
-                cells.extend(SPEED.map(|column| triple(found, column)));
-                cells.push(remarks(found));
-                cells
-            }),
-        );
-        let mut done = of_kind.iter().filter(|(_, found)| found.iter().any(|(_, one)| one.is_ok()));
-        if done.next().is_none() {
-            continue;
-        }
-        text += "\nFor each request:\n\n";
-        let mut heading = vec!["clients"];
-        heading.extend(RESOURCES.iter().map(|(name, ..)| *name));
-        heading.extend(["etcd's own syncs", "foreign cores"]);
-        text += &table(
-            &heading,
-            of_kind.iter().map(|(row, found)| {
-                let mut cells = vec![label(row)];
-                cells.extend(RESOURCES.map(|column| triple(found, column)));
-                cells.extend([own_syncs(found), foreign_cores(found)]);
-                cells
-            }),
-        );
+fn figures<'a>(lines: impl Iterator<Item = &'a Line>) -> String {
+    let cells = |line: &Line| {
+        let noise = if line.is_noisy() { " (noisy)" } else { "" };
+        std::iter::once(format!("{}{noise}", line.label)).chain(line.texts()).collect()
+    };
+    table(&["measurement", "Raft-KV", "etcd", "ratio"], lines.map(cells))
+}
+
+fn idle(findings: &Findings) -> String {
+    let each = findings.idle.iter();
+    let each = each.map(|(system, cores)| format!("{} of {}", short(*cores), system.name()));
+    let each = each.collect::<Vec<_>>().join(", ");
+    if each.is_empty() { each } else { format!("\nThree idle members use, in cores: {each}.\n") }
+}
+
+fn limits(findings: &Findings) -> String {
+    if findings.syncs.is_empty() {
+        return String::new();
     }
-    text
+    let cells = |what: String, is_noisy, per_second, times: [u64; 2], cpu| {
+        let noise = if is_noisy { ", **noisy**" } else { "" };
+        let [p50, p99] = times.map(|time| micros(time as f64));
+        vec![what + noise, count(per_second), p50, p99, cpu]
+    };
+    let syncs = findings.syncs.iter().map(|it| {
+        let what = format!("overwrite of 4 KiB and sync, {} at once", it.writers);
+        cells(what, it.is_noisy, it.per_second, [it.p50, it.p99], "–".to_owned())
+    });
+    let commits = findings.commits.iter().map(|it| {
+        let what = format!("bare log, {} in flight", it.in_flight);
+        cells(what, it.is_noisy(), it.per_second, [it.p50, it.p99], short(it.cpu_micros_each))
+    });
+    let table = table(&["", "per second", "p50", "p99", "CPU µs each"], syncs.chain(commits));
+    format!("\n### Limits of the machine\n\n{table}")
 }
 
-fn label(row: &Row) -> String {
-    match (row.load.rate, row.target) {
-        (Some(rate), _) => format!("{}/s, at a fixed rate", count(f64::from(rate))),
-        (None, Target::Leader) => format!("{}, all at the leader", row.load.clients),
-        _ if row.has_large_values() => {
-            format!("{}, values of {} KiB", row.load.clients, row.value_kib())
-        }
-        (None, Target::Spread) => row.load.clients.to_string(),
-    }
+/// Lists the measurements that were noisy, had errors or failed.
+fn problems(findings: &Findings) -> String {
+    let loads = findings.rows.iter().map(|(row, found)| (row.title(), remarks(found)));
+    let scenarios = findings.scenarios.iter();
+    let scenarios = scenarios.map(|one| (one.title.clone(), scenario_remarks(&one.found)));
+    let all = loads.chain(scenarios).filter(|(_, remarks)| !remarks.is_empty());
+    let list: String = all.map(|(title, remarks)| format!("- {title}: {remarks}\n")).collect();
+    if list.is_empty() { list } else { format!("\n### Noise and errors\n\n{list}") }
 }
 
-pub fn remarks(found: &PerSystem<Measurement>) -> String {
+fn remarks(found: &PerSystem<Measurement>) -> String {
     let mut remarks = Vec::new();
     if let Some(cores) = noise(found) {
         remarks.push(format!("**noisy** ({} cores)", short(cores)));
@@ -132,263 +158,7 @@ pub fn remarks(found: &PerSystem<Measurement>) -> String {
     remarks.join("; ")
 }
 
-fn own_syncs(found: &PerSystem<Measurement>) -> String {
-    let etcd = of(found, System::Etcd).and_then(|one| Some(one.each(one.own_syncs?)));
-    etcd.map_or_else(|| "–".to_owned(), short)
-}
-
-fn foreign_cores(found: &PerSystem<Measurement>) -> String {
-    let cores = found.iter().map(|(_, one)| match one {
-        Ok(one) => short(one.usage.noisy_cores()),
-        Err(_) => "–".to_owned(),
-    });
-    cores.collect::<Vec<_>>().join(" · ")
-}
-
-fn against_limits(findings: &Findings) -> String {
-    let mut text = String::new();
-    if !findings.syncs.is_empty() {
-        text += "\n### Limits of the machine\n\n";
-        let syncs = findings.syncs.iter().map(|syncs| {
-            let (p50, p99) = (micros(syncs.p50 as f64), micros(syncs.p99 as f64));
-            let noise = if syncs.is_noisy { ", **noisy**" } else { "" };
-            let what = format!("overwrite of 4 KiB and sync, {} at once{noise}", syncs.writers);
-            vec![what, count(syncs.per_second), p50, p99, "–".to_owned()]
-        });
-        let commits = findings.commits.iter().map(|commits| {
-            let (p50, p99) = (micros(commits.p50 as f64), micros(commits.p99 as f64));
-            let noise = if commits.is_noisy() { ", **noisy**" } else { "" };
-            let what = format!("bare log, {} in flight{noise}", commits.in_flight);
-            vec![what, count(commits.per_second), p50, p99, short(commits.cpu_micros_each)]
-        });
-        text += &table(&["", "per second", "p50", "p99", "CPU µs each"], syncs.chain(commits));
-    }
-    let limits = findings.rows.iter().filter(|(_, found)| of(found, System::Empty).is_some());
-    let limits: Vec<_> = limits.map(|(row, found)| against_empty(row, found)).collect();
-    if !limits.is_empty() {
-        text += "\nCompared with three servers that do nothing, made from the same parts, under the same load:\n\n";
-        let heading =
-            ["load", "empty requests/s", "raft-kv ÷ empty", "etcd ÷ empty", "empty CPU µs"];
-        text += &table(&heading, limits.into_iter());
-    }
-    let alone = findings.commits.iter().find(|commits| commits.in_flight == 1);
-    for system in BOTH {
-        if let (Some(put), Some(alone)) = (findings.row("put-1", system), alone) {
-            let put = put.load_report.latency[0] as f64;
-            let (name, by) = (system.name(), ratio(put, alone.p50 as f64));
-            text += &format!(
-                "\nA put of one client takes {name} {by} of what the bare log takes (medians).\n"
-            );
-        }
-    }
-    text
-}
-
-fn against_empty(row: &Row, found: &PerSystem<Measurement>) -> Vec<String> {
-    let rate = |system| of(found, system).map_or(0.0, |one| one.load_report.per_second);
-    let empty = rate(System::Empty);
-    let by = |system| ratio(rate(system), empty);
-    let cpu = of(found, System::Empty).map_or(0.0, Measurement::cpu_micros_each);
-    let (ours, theirs) = (by(System::RaftKv), by(System::Etcd));
-    vec![row.name(), count(empty), ours, theirs, short(cpu)]
-}
-
-fn values(findings: &Findings) -> String {
-    if findings.values.is_empty() {
-        return String::new();
-    }
-    let rows = findings.values.iter().map(|(size, found)| {
-        let size = f64::from(*size);
-        let rate =
-            |system| of(found, system).map_or(0.0, |one| one.load_report.per_second * size / 1e6);
-        let (ours, theirs) = (rate(System::RaftKv), rate(System::Etcd));
-        let rate = format!("{} · {} · **{}**", short(ours), short(theirs), ratio(ours, theirs));
-        let mut cells = vec![bytes(size), rate];
-        cells.extend([CPU, P99, BYTES_WRITTEN].map(|column| triple(found, column)));
-        cells.push(remarks(found));
-        cells
-    });
-    let heading = ["value", "MB/s", "CPU µs of a put", "p99", "bytes written", "remarks"];
-    format!("\n### By size of values\n\nPuts of 16 clients.\n\n{}", table(&heading, rows))
-}
-
-fn keys(findings: &Findings) -> String {
-    if findings.keys.is_empty() {
-        return String::new();
-    }
-    let kinds = [LoadKind::Get, LoadKind::Put, LoadKind::Range, LoadKind::Count];
-    let rows = findings.keys.iter().map(|(keys, found)| {
-        let per_key = |system| of(found, system).map(|at_keys| at_keys.bytes_per_key);
-        let memory = per_key(System::RaftKv).zip(per_key(System::Etcd));
-        let mut cells = vec![rounded(*keys)];
-        cells.push(match memory.filter(|_| *keys >= MEMORY_KEYS_MIN) {
-            Some((ours, theirs)) => {
-                format!("{} · {} · **{}**", count(ours), count(theirs), ratio(ours, theirs))
-            }
-            None => "–".to_owned(),
-        });
-        cells.extend(kinds.map(|kind| triple(&at(found, kind), CPU)));
-        cells.push(
-            kinds.map(|kind| remarks(&at(found, kind))).into_iter().max().unwrap_or_default(),
-        );
-        cells
-    });
-    let mut heading = vec!["keys", "memory of a member, bytes a key"];
-    heading.extend([
-        "get, CPU µs",
-        "put, CPU µs",
-        "range of 100, CPU µs",
-        "count, CPU µs",
-        "remarks",
-    ]);
-    format!(
-        "\n### By number of keys\n\nKeys of 8 bytes with values of 256, written in order. Memory is \
-         what a member has resident beyond an empty one. Gets and puts of 16 clients, ranges and \
-         counts of 4.\n\n{}",
-        table(&heading, rows)
-    )
-}
-
-/// Selects the measurements of one load from those at a number of keys.
-fn at(found: &PerSystem<AtKeys>, kind: LoadKind) -> PerSystem<Measurement> {
-    let of_kind = found.iter().filter_map(|(system, one)| match one {
-        Err(why) => Some((*system, Err(why.clone()))),
-        Ok(one) => {
-            let (_, measured) = one.loads.iter().find(|(other, _)| *other == kind)?;
-            Some((*system, Ok(measured.clone())))
-        }
-    });
-    of_kind.collect()
-}
-
-fn failover(findings: &Findings) -> String {
-    if findings.failover.iter().all(|(_, rounds)| rounds.is_empty()) {
-        return String::new();
-    }
-    let rows = findings.failover.iter().map(|(system, rounds)| {
-        let at = |quantile| micros(quantile_of(rounds, quantile) * 1e6);
-        let sum = |of: fn(&FailoverRound) -> u64| count(rounds.iter().map(of).sum::<u64>() as f64);
-        let mut cells = vec![system.name().to_owned(), rounds.len().to_string()];
-        cells.extend([at(0.0), at(0.5), at(0.9), at(1.0)]);
-        cells.extend([sum(|one| one.sent), sum(|one| one.refused), sum(|one| one.unanswered)]);
-        cells
-    });
-    let heading = [
-        "",
-        "rounds",
-        "shortest",
-        "median",
-        "p90",
-        "longest",
-        "puts sent",
-        "refused",
-        "no answer in 5 s",
-    ];
-    format!(
-        "\n### Failover\n\nFrom SIGKILL to the first acknowledgement of a put that was \
-         sent after it; a put a millisecond at the members that survive.\n\n{}",
-        table(&heading, rows)
-    )
-}
-
-fn restarts(findings: &Findings) -> String {
-    if findings.restarts.is_empty() {
-        return String::new();
-    }
-    let rows = findings.restarts.iter().map(|(system, found)| {
-        let at = |place: Option<&f64>| micros(place.copied().unwrap_or_default() * 1e6);
-        let (first, last) = (at(found.seconds.first()), at(found.seconds.last()));
-        vec![
-            system.name().to_owned(),
-            rounded(found.keys),
-            found.seconds.len().to_string(),
-            first,
-            micros(found.median() * 1e6),
-            last,
-            bytes(found.running_bytes as f64),
-            bytes(found.peak_bytes as f64),
-        ]
-    });
-    let heading =
-        ["", "keys", "rounds", "shortest", "median", "longest", "memory before", "peak of a start"];
-    format!(
-        "\n### Restart\n\nFrom the start of a member that was killed to its first linearizable read. Its keys have \
-         values of 256 bytes.\n\n{}",
-        table(&heading, rows)
-    )
-}
-
-fn of_rounds(rounds: &[CatchUpRound], show: impl Fn(&CatchUpRound) -> String) -> String {
-    rounds.iter().map(show).collect::<Vec<_>>().join(", ")
-}
-
-fn overwrites(findings: &Findings) -> String {
-    if findings.overwrites.is_empty() {
-        return String::new();
-    }
-    let time = |latency: u64| if latency > 0 { micros(latency as f64) } else { "–".to_owned() };
-    let rows = findings.overwrites.iter().map(|(system, found)| {
-        let mut cells = vec![system.name().to_owned()];
-        match found {
-            Err(why) => {
-                cells.push(why.replace('|', "\\|"));
-                cells.resize(10, "–".to_owned());
-            }
-            Ok(Overwrites { live_bytes, directory, written_each, latencies, rounds }) => cells
-                .extend([
-                    bytes(*live_bytes as f64),
-                    bytes(directory.iter().max().copied().unwrap_or_default() as f64),
-                    short(*written_each),
-                    time(latencies.quiet),
-                    time(latencies.beside_checkpoint),
-                    time(latencies.with_member_down),
-                    time(latencies.beside_catch_up),
-                    time(latencies.beside_start_and_catch_up),
-                    of_rounds(rounds, |round| micros(round.catch_up_seconds * 1e6)),
-                ]),
-        }
-        cells
-    });
-    let heading = [
-        "",
-        "live data",
-        "largest directory",
-        "bytes written for each",
-        "p99 of puts",
-        "beside a checkpoint",
-        "with a member down",
-        "beside a catch-up",
-        "beside a start and a catch-up",
-        "catch-up",
-    ];
-    format!(
-        "\n### Overwrites\n\nEvery key is written again, at random, by 256 clients, and all but the last thousand \
-         revisions are compacted each second. The directory is the largest of a member; bytes are those that one \
-         member writes for each byte of a key or value. Then latency \
-         is measured beside a steady load, by default of 1,500 puts a second: as it is, while a member writes a checkpoint, \
-         while one is down, and while that catches up: in one round it was paused, in the next it was killed and \
-         has to start first. The puts of all rounds count together.\n\n{}",
-        table(&heading, rows)
-    )
-}
-
-fn scenarios(findings: &Findings) -> String {
-    if findings.scenarios.is_empty() {
-        return String::new();
-    }
-    let rows = findings.scenarios.iter().flat_map(|one| {
-        let remarks = scenario_remarks(&one.found);
-        let lines = figures(&one.found).into_iter().enumerate();
-        lines.map(move |(n, (name, [ours, theirs, ratio]))| {
-            let first = |text: &str| if n == 0 { text.to_owned() } else { String::new() };
-            let figure = format!("{ours} · {theirs} · **{ratio}**");
-            vec![first(&one.title), name.to_owned(), figure, first(&remarks)]
-        })
-    });
-    format!("\n### Scenarios\n\n{}", table(&["", "", "", "remarks"], rows))
-}
-
-pub fn scenario_remarks(found: &PerSystem<ScenarioResult>) -> String {
+fn scenario_remarks(found: &PerSystem<ScenarioResult>) -> String {
     let remarks = found.iter().filter_map(|(system, one)| match one {
         Err(why) => Some(format!("{}: {}", system.name(), why.replace('|', "\\|"))),
         Ok(one) if one.usage.is_noisy() => {
@@ -403,35 +173,113 @@ pub fn scenario_remarks(found: &PerSystem<ScenarioResult>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::findings::{LoadReport, Machine, ResourceUsage};
-    use crate::load::Load;
+    use crate::findings::{Figure, LoadReport, Machine, ResourceUsage, ScenarioFindings};
+    use crate::load::{Load, LoadKind};
+    use crate::row::{Row, Target};
+    use crate::system::System;
 
-    fn measured(per_second: f64, foreign_cores: f64) -> Result<Measurement, String> {
-        let load_report = LoadReport {
-            requests: 100,
-            per_second,
-            latency: [10, 20, 30],
-            ..LoadReport::default()
-        };
-        let usage = ResourceUsage { cpu_micros: 5000.0, foreign_cores, ..ResourceUsage::default() };
+    fn measured(per_second: f64, p99: u64, foreign_cores: f64) -> Result<Measurement, String> {
+        let load_report =
+            LoadReport { requests: 100, per_second, latency: [1, p99, p99], ..Default::default() };
+        let usage = ResourceUsage { cpu_micros: 5000.0, foreign_cores, ..Default::default() };
         Ok(Measurement { load_report, usage, own_syncs: None })
     }
 
-    fn with_row(found: PerSystem<Measurement>) -> String {
-        let machine = Machine(vec![("cores", "2".to_owned())]);
-        let mut all = Findings::new(false, machine);
+    fn with_row(
+        ours: Result<Measurement, String>,
+        theirs: Result<Measurement, String>,
+    ) -> Findings {
+        let mut findings = Findings::new(false, Machine(vec![("cores", "2".to_owned())]));
         let row = Row { load: Load::new(LoadKind::Put, 64), target: Target::Spread };
-        all.rows.push((row, found));
-        findings(&all)
+        findings.rows.push((row, vec![(System::RaftKv, ours), (System::Etcd, theirs)]));
+        findings
+    }
+
+    #[test]
+    fn each_figure_is_listed_once_under_the_system_that_is_ahead() {
+        let mut findings = with_row(measured(300.0, 40, 0.0), measured(100.0, 20, 0.0));
+        let result = |rate, time| {
+            let figures = vec![Figure::rate("events/s", rate), Figure::new("time", time, micros)];
+            Ok(ScenarioResult { figures, usage: ResourceUsage::default() })
+        };
+        let found =
+            vec![(System::RaftKv, result(1.0, 5.0)), (System::Etcd, result(2.0, f64::INFINITY))];
+        findings.scenarios.push(ScenarioFindings { name: "w", title: "Watch".into(), found });
+        let expected = "\
+One quick run (cores: 2):
+
+```
+bench compare
+```
+
+### Where Raft-KV is ahead or level
+
+| measurement | Raft-KV | etcd | ratio |
+|---|---|---|---|
+| Puts, 64 clients: requests/s | 300 | 100 | 3.00× |
+| Puts, 64 clients: CPU µs per request | 50.0 | 50.0 | 1.00× |
+| Watch: time | 5.00 µs | timed out | – |
+
+### Where etcd is ahead
+
+| measurement | Raft-KV | etcd | ratio |
+|---|---|---|---|
+| Puts, 64 clients: p99 | 40.0 µs | 20.0 µs | 2.00× |
+| Watch: events/s | 1 | 2 | 0.500× |
+";
+        assert_eq!(render(&findings, "bench compare", Extent::Summary), expected);
+    }
+
+    #[test]
+    fn brief_summary_has_only_measured_figures() {
+        assert!(!has_figures(&Findings::new(false, Machine(Vec::new()))));
+        let text =
+            render(&with_row(measured(3.0, 1, 0.0), measured(1.0, 1, 0.0)), "", Extent::Section);
+        assert!(text.contains("requests/s | 3 | 1 |") && !text.contains("Failover"), "{text}");
+    }
+
+    #[test]
+    fn rounds_yield_medians_and_median_of_paired_ratios() {
+        let mut findings = with_row(measured(100.0, 1, 0.4), measured(10.0, 1, 0.0));
+        for (ours, theirs) in [(200.0, 100.0), (900.0, 300.0)] {
+            findings.rows.extend(with_row(measured(ours, 1, 0.0), measured(theirs, 1, 0.0)).rows);
+        }
+        findings.rows[0].1.push((System::Empty, measured(800.0, 1, 0.0)));
+        let text = render(&findings, "", Extent::Summary);
+        assert!(text.contains("| Puts, 64 clients: requests/s | 200 | 100 | 3.00× |"), "{text}");
+        assert!(
+            text.contains("| Puts, 64 clients | 0.125× of 800 | 1.00× of 50.0 | – |"),
+            "{text}"
+        );
+        assert_eq!(headline(&findings), None);
+    }
+
+    #[test]
+    fn failed_system_is_reported_and_counts_as_no_win() {
+        let text =
+            render(&with_row(measured(300.0, 40, 0.4), Err("crashed".into())), "", Extent::Summary);
+        assert!(!text.contains(SECTIONS[0].1) && text.contains(SECTIONS[2].1), "{text}");
+        assert!(text.contains("requests/s (noisy) | 300 | – | – |"), "{text}");
+        assert!(text.ends_with("**noisy** (0.400 cores); etcd: crashed\n"), "{text}");
+    }
+
+    #[test]
+    fn details_are_only_in_report_of_all_figures() {
+        let figures = vec![Figure::rate("events/s", 7.0).detail()];
+        let found =
+            vec![(System::RaftKv, Ok(ScenarioResult { figures, usage: Default::default() }))];
+        let mut findings = Findings::new(false, Machine(Vec::new()));
+        findings.scenarios.push(ScenarioFindings { name: "w", title: "Watch".into(), found });
+        let has = |extent| render(&findings, "", extent).contains("| Watch: events/s | 7 |");
+        assert_eq!([Extent::Section, Extent::Summary, Extent::All].map(has), [false, false, true]);
+        assert!(!has_figures(&findings), "such a run must not replace the published results");
     }
 
     #[test]
     fn every_line_of_a_table_has_as_many_cells() {
-        let text = with_row(vec![
-            (System::RaftKv, measured(300.0, 0.0)),
-            (System::Etcd, measured(100.0, 0.0)),
-        ]);
-        assert!(text.contains("300 · 100 · **3.00×**"), "{text}");
+        let text =
+            render(&with_row(measured(300.0, 20, 0.0), measured(100.0, 20, 0.0)), "", Extent::All);
+        assert!(text.contains("| 300 | 100 | 3.00× |"), "{text}");
         let mut cells = None;
         for line in text.lines() {
             if !line.starts_with('|') {
@@ -446,7 +294,7 @@ mod tests {
     #[test]
     fn noise_and_failures_are_told() {
         let failed = Err("no a|b".to_owned());
-        let text = with_row(vec![(System::RaftKv, measured(300.0, 0.4)), (System::Etcd, failed)]);
+        let text = render(&with_row(measured(300.0, 20, 0.4), failed), "", Extent::All);
         assert!(text.contains("**noisy** (0.400 cores)"), "{text}");
         assert!(text.contains("etcd: no a\\|b"), "{text}");
     }

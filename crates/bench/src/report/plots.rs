@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::plot::{Dots, Panel, Point, Series, Style, dots, panels};
-use crate::findings::{FailoverRound, Findings, Measurement, median, of, quantile_of};
+use crate::findings::{Findings, Measurement, median, of};
 use crate::load::LoadKind;
 use crate::number_format::{count, micros, short};
 use crate::row::Target;
@@ -81,12 +81,16 @@ fn puts(findings: &Findings) -> Option<Chart> {
 }
 
 fn failover(findings: &Findings) -> Option<Chart> {
-    let row = |(system, rounds): &(System, Vec<_>)| Dots {
-        style: style(*system),
-        places: rounds.iter().map(|round: &FailoverRound| round.seconds).collect(),
-        note: format!("median {}", micros(quantile_of(rounds, 0.5) * 1e6)),
+    let found = &findings.scenarios.iter().find(|scenario| scenario.name == "failover")?.found;
+    let row = |system| {
+        let median = of(found, system)?.figures.first()?;
+        Some(Dots {
+            style: style(system),
+            places: median.series.iter().map(|micros| micros / 1e6).collect(),
+            note: format!("median {}", micros(median.value)),
+        })
     };
-    let rows: Vec<Dots> = findings.failover.iter().map(row).collect();
+    let rows: Vec<Dots> = BOTH.into_iter().filter_map(row).collect();
     let title = "From SIGKILL of the leader to the next acknowledged write";
     let svg = dots(title, "seconds; a dot for each kill", &rows);
     let has_dots = rows.iter().any(|row| !row.places.is_empty());

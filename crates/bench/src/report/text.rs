@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use super::columns::{CPU, Column, P50, P99, REQUESTS, figure_text, figures};
+use super::lines::{self, figure_text};
 use crate::findings::{
-    AtKeys, FailoverRound, Figure, Findings, Latencies, Machine, Measurement, Overwrites,
-    PerSystem, Restarts, ScenarioFindings, noise, of, quantile_of,
+    Figure, Findings, Machine, Measurement, PerSystem, ScenarioFindings, noise, of,
 };
-use crate::number_format::{bytes, count, micros, ratio, round as rounded, short};
+use crate::number_format::{count, micros, ratio, short};
 use crate::row::Row;
 use crate::system::System;
 
@@ -48,14 +47,21 @@ pub fn idle(findings: &Findings) {
     println!("\nidle members use cores: {}", each.collect::<Vec<_>>().join(", "));
 }
 
-/// Columns of the rows, and the width of each system's value.
-const COLUMNS: [(Column, usize); 4] = [(REQUESTS, 9), (P50, 10), (P99, 10), (CPU, 8)];
+/// Heading, value and format of a column, and the width of each system's value.
+type Column = (&'static str, fn(&Measurement) -> f64, fn(f64) -> String, usize);
+
+const COLUMNS: [Column; 4] = [
+    ("requests/s", |one| one.load_report.per_second, count, 9),
+    ("p50", |one| one.load_report.latency[0] as f64, micros, 10),
+    ("p99", |one| one.load_report.latency[1] as f64, micros, 10),
+    ("CPU µs", Measurement::cpu_micros_each, short, 8),
+];
 /// Width of the ratio behind the two values.
 const RATIO_WIDTH: usize = 8;
 
 pub fn rows_heading() {
     let mut line = " ".repeat(15);
-    for ((heading, ..), width) in COLUMNS {
+    for (heading, .., width) in COLUMNS {
         let width = 2 * width + RATIO_WIDTH;
         line += &format!("{heading:>width$} ");
     }
@@ -64,22 +70,18 @@ pub fn rows_heading() {
 }
 
 pub fn row(row: &Row, found: &PerSystem<Measurement>) {
-    println!("{}", row_line(&row.name(), found));
-}
-
-fn row_line(name: &str, found: &PerSystem<Measurement>) -> String {
-    let mut line = format!("{name:<15}");
+    let mut line = format!("{:<15}", row.name());
     match of(found, System::RaftKv).zip(of(found, System::Etcd)) {
         None => line += "  –",
         Some((ours, theirs)) => {
-            for ((_, value, show), width) in COLUMNS {
-                let (ours, theirs) = (value(ours).unwrap_or(0.0), value(theirs).unwrap_or(0.0));
+            for (_, value, show, width) in COLUMNS {
+                let (ours, theirs) = (value(ours), value(theirs));
                 let (shown, ratio) = ([ours, theirs].map(show), ratio(ours, theirs));
                 line += &format!("{:>width$}{:>width$}{ratio:>RATIO_WIDTH$} ", shown[0], shown[1]);
             }
         }
     }
-    line + &remarks(found)
+    println!("{line}{}", remarks(found));
 }
 
 /// Lists the null server's rate, noise, errors and failures, where there are any.
@@ -109,78 +111,6 @@ fn remarks(found: &PerSystem<Measurement>) -> String {
     text
 }
 
-pub fn value(value_bytes: u32, found: &PerSystem<Measurement>) {
-    println!("{}", row_line(&format!("value {}", bytes(value_bytes.into())), found));
-}
-
-pub fn keys(keys: u64, found: &PerSystem<AtKeys>) {
-    println!("\nwith {} keys", rounded(keys));
-    for (system, at_keys) in found {
-        match at_keys {
-            Err(why) => println!("  {:<9}{why}", system.name()),
-            Ok(at_keys) => {
-                let costs = at_keys.loads.iter().map(|(kind, one)| {
-                    let noise = if one.is_noisy() { " (noisy)" } else { "" };
-                    format!("{} {} µs{noise}", kind.name(), short(one.cpu_micros_each()))
-                });
-                let per_key = short(at_keys.bytes_per_key);
-                let costs = costs.collect::<Vec<_>>().join(", ");
-                println!("  {:<9}{per_key} bytes a key; CPU of {costs}", system.name());
-            }
-        }
-    }
-}
-
-pub fn restarts(system: System, found: &Restarts) {
-    println!(
-        "\n{}: a member with {} keys, killed, answers {} after its start ({} to {}), with at most {} of \
-         memory; it ran with {}",
-        system.name(),
-        rounded(found.keys),
-        micros(found.median() * 1e6),
-        micros(found.seconds.first().copied().unwrap_or_default() * 1e6),
-        micros(found.seconds.last().copied().unwrap_or_default() * 1e6),
-        bytes(found.peak_bytes as f64),
-        bytes(found.running_bytes as f64),
-    );
-}
-
-pub fn overwrites(system: System, found: &Result<Overwrites, String>) {
-    let name = system.name();
-    let Overwrites { live_bytes, directory, written_each, latencies, rounds } = match found {
-        Ok(found) => found,
-        Err(why) => return println!("\n{name}: {why}"),
-    };
-    let largest = directory.iter().max().copied().unwrap_or_default();
-    println!(
-        "\n{name}: {} of live data, overwritten, take at most {} of a member's disk; it writes {} bytes for each",
-        bytes(*live_bytes as f64),
-        bytes(largest as f64),
-        short(*written_each),
-    );
-    println!("  p99 of puts beside a steady load: {}", p99s(latencies));
-    for round in rounds {
-        let took = micros(round.catch_up_seconds * 1e6);
-        println!("    in one round: {}, which took {took}", p99s(&round.latencies));
-    }
-}
-
-fn p99s(latencies: &Latencies) -> String {
-    let quiet = latencies.quiet as f64;
-    let show = |latency: u64| match latency {
-        0 => "–".to_owned(),
-        _ => format!("{} ({}×)", micros(latency as f64), short(latency as f64 / quiet)),
-    };
-    format!(
-        "{}; {} beside a checkpoint, {} with a member down, {} beside a catch-up, {} beside a start and a catch-up",
-        micros(quiet),
-        show(latencies.beside_checkpoint),
-        show(latencies.with_member_down),
-        show(latencies.beside_catch_up),
-        show(latencies.beside_start_and_catch_up),
-    )
-}
-
 /// Prints the figures of one step of a long scenario.
 pub fn step(system: System, name: &str, time: Duration, figures: &[Figure]) {
     println!("{}: {name} took {}", system.name(), micros(time.as_micros() as f64));
@@ -193,7 +123,8 @@ pub fn step(system: System, name: &str, time: Duration, figures: &[Figure]) {
 pub fn scenario(findings: &ScenarioFindings) {
     let ScenarioFindings { name, title, found } = findings;
     println!("\n{name}: {title}");
-    for (name, [ours, theirs, ratio]) in figures(found) {
+    for line in lines::of_scenario(findings) {
+        let (name, [ours, theirs, ratio]) = (&line.figure.name, line.texts());
         println!("  {name:<38}{ours:>12}{theirs:>12}{ratio:>RATIO_WIDTH$}");
     }
     for (system, one) in found {
@@ -204,23 +135,5 @@ pub fn scenario(findings: &ScenarioFindings) {
             }
             Ok(_) => {}
         }
-    }
-}
-
-pub fn failover(found: &[(System, Vec<FailoverRound>)]) {
-    println!("\nfrom SIGKILL of the leader to the next acknowledged write");
-    for (system, rounds) in found {
-        let at = |quantile| micros(quantile_of(rounds, quantile) * 1e6);
-        let unanswered: u64 = rounds.iter().map(|round| round.unanswered).sum();
-        let refused: u64 = rounds.iter().map(|round| round.refused).sum();
-        println!(
-            "  {:<9}{} rounds: median {}, longest {}; {} refused and {} unanswered in 5 s",
-            system.name(),
-            rounds.len(),
-            at(0.5),
-            at(1.0),
-            count(refused as f64),
-            count(unanswered as f64),
-        );
     }
 }

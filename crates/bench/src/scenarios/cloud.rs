@@ -5,7 +5,7 @@ mod minimum;
 use std::time::Duration;
 
 use self::minimum::Steps;
-use crate::cluster::{Delays, Layout};
+use crate::cluster::Delays;
 use crate::error::{Error, Result};
 use crate::findings::Figure;
 use crate::generator::{self, End};
@@ -15,91 +15,59 @@ use crate::scenarios::costs::without_errors;
 use crate::site::Site;
 
 /// Members in the zones of one region, on network disks.
-const ZONES: Delays =
+pub const ZONES: Delays =
     Delays { round_trip: Some(Duration::from_millis(1)), sync: Some(Duration::from_millis(2)) };
 /// Members in different regions, on this machine's disk.
-const REGIONS: Delays = Delays { round_trip: Some(Duration::from_millis(30)), sync: None };
+pub const REGIONS: Delays = Delays { round_trip: Some(Duration::from_millis(30)), sync: None };
 
-/// A request at a member, with the names of its figures.
+/// A request at a member.
 struct Case {
     kind: LoadKind,
     is_at_follower: bool,
     /// Requests a second, which may overlap. Without it, one client sends one after the other.
     rate: Option<u32>,
-    names: [&'static str; 4],
-}
-
-macro_rules! names {
-    ($case:literal) => {
-        [
-            concat!($case, ", p50"),
-            concat!($case, ", p50 / minimum"),
-            concat!($case, ", p99"),
-            concat!($case, ", p99 / minimum"),
-        ]
-    };
+    name: &'static str,
 }
 
 /// The puts come first, because they write the key that the gets read.
 const CASES: [Case; 5] = [
-    Case::new(LoadKind::Put, false, names!("put at the leader")),
-    Case::new(LoadKind::Put, true, names!("put at a follower")),
-    Case::new(LoadKind::Get, false, names!("get at the leader")),
-    Case::new(LoadKind::Get, true, names!("get at a follower")),
-    Case { rate: Some(400), ..Case::new(LoadKind::Get, true, names!("400 gets/s at a follower")) },
+    Case::new(LoadKind::Put, false, "put at the leader"),
+    Case::new(LoadKind::Put, true, "put at a follower"),
+    Case::new(LoadKind::Get, false, "get at the leader"),
+    Case::new(LoadKind::Get, true, "get at a follower"),
+    Case { rate: Some(400), ..Case::new(LoadKind::Get, true, "400 gets/s at a follower") },
 ];
 
 impl Case {
-    const fn new(kind: LoadKind, is_at_follower: bool, names: [&'static str; 4]) -> Case {
-        Case { kind, is_at_follower, rate: None, names }
+    const fn new(kind: LoadKind, is_at_follower: bool, name: &'static str) -> Case {
+        Case { kind, is_at_follower, rate: None, name }
     }
 }
 
-/// A cluster with delays. Each has a section of its own in docs/performance.md.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Cloud {
-    pub name: &'static str,
-    members: usize,
-    delays: Delays,
+pub fn title(members: usize, delays: Delays) -> String {
+    let apart = delays.round_trip.unwrap_or_default().as_millis();
+    let sync = delays.sync.map(|sync| format!(", syncs of {} ms", sync.as_millis()));
+    format!("{members} members {apart} ms apart{}", sync.unwrap_or_default())
 }
 
-impl Cloud {
-    pub const ALL: [Cloud; 4] = [
-        Cloud { name: "cloud-zones-3", members: 3, delays: ZONES },
-        Cloud { name: "cloud-zones-5", members: 5, delays: ZONES },
-        Cloud { name: "cloud-regions-3", members: 3, delays: REGIONS },
-        Cloud { name: "cloud-regions-5", members: 5, delays: REGIONS },
-    ];
-
-    pub fn title(self) -> String {
-        let apart = self.delays.round_trip.unwrap_or_default().as_millis();
-        let sync = self.delays.sync.map(|sync| format!(", syncs of {} ms", sync.as_millis()));
-        format!("{} members {apart} ms apart{}", self.members, sync.unwrap_or_default())
-    }
-
-    pub fn layout(self) -> Layout<'static> {
-        Layout { members: self.members, delays: self.delays, ..Layout::USUAL }
-    }
-
-    pub fn measure(self, site: &mut Site<'_>) -> Result<Vec<Figure>> {
-        let steps = Steps::measure(site.testbed, self.delays, site.sizes.window / 16)?;
-        let mut figures = Vec::new();
-        for case in &CASES {
-            let [p50, p99] = latency(site, case)?;
-            let minimum = steps.minimum(case.kind, case.is_at_follower);
+/// Measures each case at the site's cluster, which has these `delays`.
+pub fn measure(site: &mut Site<'_>, delays: Delays) -> Result<Vec<Figure>> {
+    let steps = Steps::measure(site.testbed, delays, site.sizes.window / 16)?;
+    let mut figures = Vec::new();
+    for case @ Case { name, .. } in &CASES {
+        let minimum = steps.minimum(case.kind, case.is_at_follower);
+        for (quantile, time) in ["p50", "p99"].into_iter().zip(latency(site, case)?) {
             figures.extend([
-                Figure::new(case.names[0], p50, micros),
-                Figure::new(case.names[1], p50 / minimum, short),
-                Figure::new(case.names[2], p99, micros),
-                Figure::new(case.names[3], p99 / minimum, short),
+                Figure::new(format!("{name}, {quantile}"), time, micros),
+                Figure::new(format!("{name}, {quantile} / minimum"), time / minimum, short),
             ]);
         }
-        if site.cluster.endpoints()? != site.endpoints {
-            return Err(Error("the leader changed; repeat this on a quieter machine".to_owned()));
-        }
-        figures.extend(steps.figures());
-        Ok(figures)
     }
+    if site.cluster.endpoints()? != site.endpoints {
+        return Err(Error("the leader changed; repeat this on a quieter machine".to_owned()));
+    }
+    figures.extend(steps.figures());
+    Ok(figures)
 }
 
 /// Returns the p50 and the p99 of a case's requests, in microseconds.

@@ -2,10 +2,10 @@
 //!
 //! A relative cost compares the site's plain cluster with a second one in the same round.
 
-mod backups;
-mod gateway;
-mod sharing;
-mod users;
+pub mod backups;
+pub mod gateway;
+pub mod sharing;
+pub mod users;
 
 use std::time::Duration;
 
@@ -13,70 +13,16 @@ use raft_kv_client::Client;
 
 use crate::cluster::Cluster;
 use crate::error::{Context, Error, Result};
-use crate::findings::{Figure, LoadReport};
+use crate::findings::LoadReport;
 use crate::generator::{self, End};
 use crate::interrupt;
 use crate::load::{Load, LoadKind};
-use crate::number_format::{bytes, count};
 use crate::sample::Sample;
-use crate::settings::ScenarioSizes;
 use crate::site::{Site, block_on};
 
 const CLIENTS: u32 = 256;
 /// Timeout for filling a cluster, and for each other step that takes long.
 pub const STEP_LIMIT: Duration = Duration::from_secs(600);
-
-/// A feature whose cost is measured. Each has a section of its own in docs/performance.md.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cost {
-    Users,
-    Quotas,
-    Lists,
-    Gateway,
-    Backup,
-    Snapshot,
-}
-
-impl Cost {
-    pub const ALL: [Cost; 6] =
-        [Cost::Users, Cost::Quotas, Cost::Lists, Cost::Gateway, Cost::Backup, Cost::Snapshot];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Cost::Users => "cost-users",
-            Cost::Quotas => "cost-quotas",
-            Cost::Lists => "cost-lists",
-            Cost::Gateway => "cost-gateway",
-            Cost::Backup => "cost-backup",
-            Cost::Snapshot => "cost-snapshot",
-        }
-    }
-
-    /// Describes the measurement with its sizes.
-    pub fn title(self, sizes: &ScenarioSizes) -> String {
-        let (tenants, listed) = (count(sizes.tenants as f64), count(sizes.listed_keys as f64));
-        let restored = bytes(sizes.restored_keys as f64 * f64::from(backups::VALUE_BYTES));
-        match self {
-            Cost::Users => format!("Mutual TLS with one or {tenants} users"),
-            Cost::Quotas => format!("{tenants} quotas and an audit log"),
-            Cost::Lists => format!("Gets beside eight clients that list {listed} keys"),
-            Cost::Gateway => "Puts through the JSON gateway".to_owned(),
-            Cost::Backup => format!("Encrypted backup, and a restore of {restored}"),
-            Cost::Snapshot => format!("A snapshot of {restored}"),
-        }
-    }
-
-    pub fn measure(self, site: &mut Site<'_>) -> Result<Vec<Figure>> {
-        match self {
-            Cost::Users => users::measure(site),
-            Cost::Quotas => sharing::quotas(site),
-            Cost::Lists => sharing::lists(site),
-            Cost::Gateway => block_on(gateway::measure(site)),
-            Cost::Backup => backups::continuous(site),
-            Cost::Snapshot => backups::snapshot(site),
-        }
-    }
-}
 
 /// Returns the members' CPU time per put in microseconds, after a warm-up. `flags` are for the load
 /// generator.

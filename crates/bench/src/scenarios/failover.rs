@@ -12,12 +12,12 @@ use raft_kv_client::{Client, Code, Options};
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::MissedTickBehavior;
 
-use crate::cluster::{Cluster, MEMBERS, Testbed};
+use crate::cluster::{Cluster, MEMBERS};
 use crate::error::{Context, Error, Result};
-use crate::findings::{FailoverRound, Findings};
+use crate::findings::{Figure, quantile};
 use crate::interrupt;
-use crate::report;
-use crate::system::BOTH;
+use crate::number_format::{count, micros};
+use crate::site::Site;
 
 /// Time between the starts of two puts.
 const PUT_INTERVAL: Duration = Duration::from_millis(1);
@@ -31,20 +31,36 @@ const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
 const KEYS: u64 = 1000;
 const VALUE_BYTES: usize = 256;
 
-/// Measures a number of rounds of each system, in turn.
-pub fn measure(testbed: &Testbed, rounds: usize, findings: &mut Findings) -> Result {
-    let mut clusters = Vec::new();
-    for system in BOTH {
-        clusters.push(testbed.start(system)?);
-        findings.failover.push((system, Vec::new()));
-    }
-    for _ in 0..rounds {
-        for (cluster, (_, found)) in clusters.iter_mut().zip(&mut findings.failover) {
-            found.push(round(cluster)?);
-        }
-    }
-    report::text::failover(&findings.failover);
-    Ok(())
+/// One kill of a leader.
+#[derive(Debug, PartialEq)]
+struct FailoverRound {
+    /// Seconds from the signal to the first acknowledgement of a put that was sent after it.
+    seconds: f64,
+    /// Puts sent to the survivors, from half a second before the kill on.
+    sent: u64,
+    /// Puts that got an error.
+    refused: u64,
+    /// Puts that got no response in time.
+    unanswered: u64,
+}
+
+/// Kills the leader in each round. The first figure has the time of each round as its series.
+pub fn measure(site: &mut Site<'_>, rounds: usize) -> Result<Vec<Figure>> {
+    let rounds = (0..rounds).map(|_| round(&mut site.cluster)).collect::<Result<Vec<_>>>()?;
+    let times: Vec<f64> = rounds.iter().map(|round| round.seconds * 1e6).collect();
+    let time = |name, at| Figure::new(name, quantile(&times, at), micros);
+    let sum = |name, puts: fn(&FailoverRound) -> u64| {
+        Figure::new(name, rounds.iter().map(puts).sum::<u64>() as f64, count)
+    };
+    Ok(vec![
+        time("median", 0.5).with_series(times.clone()),
+        time("shortest", 0.0).detail(),
+        time("p90", 0.9).detail(),
+        time("longest", 1.0).detail(),
+        sum("failed or timed-out puts", |round| round.refused + round.unanswered),
+        sum("puts without a response in 5 s", |round| round.unanswered).detail(),
+        sum("puts sent", |round| round.sent).detail(),
+    ])
 }
 
 fn round(cluster: &mut Cluster) -> Result<FailoverRound> {

@@ -1,6 +1,7 @@
 //! Measures a Raft-KV cluster that follows another cluster: cost, lag, copy and cutover.
 //!
-//! The site's cluster is the source, and each scenario starts its own followers.
+//! The site's cluster is the source, and each scenario starts its own followers. The figures
+//! count as Raft-KV's, whatever the source is.
 
 mod steady;
 
@@ -31,56 +32,12 @@ const DELAY: Duration = Duration::from_millis(70);
 const LARGE_VALUE_BYTES: u32 = 4 << 10;
 const FILL_CLIENTS: u32 = 256;
 
-/// A scenario of following. Its figures count as Raft-KV's, whatever the source is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Follow {
-    Etcd,
-    Large,
-    Standby,
+pub fn etcd_title() -> String {
+    format!("Following etcd at {} puts/s", count(ETCD_RATE.into()))
 }
 
-impl Follow {
-    pub const ALL: [Follow; 3] = [Follow::Etcd, Follow::Large, Follow::Standby];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Follow::Etcd => "follow-etcd",
-            Follow::Large => "follow-large",
-            Follow::Standby => "follow-standby",
-        }
-    }
-
-    /// Describes the scenario with its sizes.
-    pub fn title(self, sizes: &ScenarioSizes) -> String {
-        match self {
-            Follow::Etcd => format!("Following etcd at {} puts/s", count(ETCD_RATE.into())),
-            Follow::Large => format!(
-                "Copying {} from etcd with a memory limit of {}",
-                bytes(sizes.copied_keys as f64 * f64::from(LARGE_VALUE_BYTES)),
-                bytes(sizes.copy_memory_bytes as f64)
-            ),
-            Follow::Standby => format!(
-                "A standby at {} puts/s, {} ms each way, one member on each side",
-                count(STANDBY_RATE.into()),
-                DELAY.as_millis()
-            ),
-        }
-    }
-
-    /// Returns the system that is followed.
-    pub fn source(self) -> System {
-        if self == Follow::Standby { System::RaftKv } else { System::Etcd }
-    }
-
-    pub fn measure(self, site: &mut Site<'_>) -> Result<Vec<Figure>> {
-        match self {
-            Follow::Etcd => {
-                Ok([cost_and_lag(site)?, cutover(site).context("the cutover")?].concat())
-            }
-            Follow::Large => copy(site),
-            Follow::Standby => standby(site),
-        }
-    }
+pub fn etcd(site: &mut Site<'_>) -> Result<Vec<Figure>> {
+    Ok([cost_and_lag(site)?, cutover(site).context("the cutover")?].concat())
 }
 
 /// Puts directly to etcd, in windows without and with a new follower.
@@ -152,8 +109,16 @@ fn cutover(site: &Site<'_>) -> Result<Vec<Figure>> {
     ])
 }
 
+pub fn copy_title(sizes: &ScenarioSizes) -> String {
+    format!(
+        "Copying {} from etcd with a memory limit of {}",
+        bytes(sizes.copied_keys as f64 * f64::from(LARGE_VALUE_BYTES)),
+        bytes(sizes.copy_memory_bytes as f64)
+    )
+}
+
 /// Copies and verifies a source that is larger than the follower's memory limit.
-fn copy(site: &Site<'_>) -> Result<Vec<Figure>> {
+pub fn copy(site: &Site<'_>) -> Result<Vec<Figure>> {
     let load = Load { value_bytes: LARGE_VALUE_BYTES, ..Load::new(LoadKind::Put, FILL_CLIENTS) };
     let end = End::Keys { up_to: site.sizes.copied_keys, limit: STEP_LIMIT };
     drive(site, &site.cluster, &load, end, &["--random-values"])?;
@@ -174,8 +139,13 @@ fn copy(site: &Site<'_>) -> Result<Vec<Figure>> {
     ])
 }
 
+pub fn standby_title() -> String {
+    let (rate, delay) = (count(STANDBY_RATE.into()), DELAY.as_millis());
+    format!("A standby at {rate} puts/s, {delay} ms each way, one member on each side")
+}
+
 /// Puts to a source whose standby is behind a delay. The standby keeps up if the lag does not grow.
-fn standby(site: &mut Site<'_>) -> Result<Vec<Figure>> {
+pub fn standby(site: &mut Site<'_>) -> Result<Vec<Figure>> {
     measure::fill(site.testbed, &mut site.cluster)?;
     let proxy = DelayProxy::start(&site.endpoints[0], DELAY)?;
     let standby = start_follower(site, &[proxy.address.to_string()], 1, &|_| Vec::new())?;

@@ -31,8 +31,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(2);
 const REVISIONS_KEPT: i64 = 1000;
 
+pub fn title(sizes: &ScenarioSizes) -> String {
+    format!("{} store", bytes(store_bytes(sizes) as f64))
+}
+
 /// Returns the bytes of all values.
-pub fn store_bytes(sizes: &ScenarioSizes) -> u64 {
+fn store_bytes(sizes: &ScenarioSizes) -> u64 {
     sizes.large_store_keys * u64::from(VALUE_BYTES)
 }
 

@@ -15,8 +15,9 @@ use crate::connection::Connection;
 use crate::error::{Context, Error, Result};
 use crate::findings::Figure;
 use crate::interrupt;
-use crate::number_format::{bytes, micros, short};
+use crate::number_format::{bytes, count, micros, short};
 use crate::prober::Prober;
+use crate::settings::ScenarioSizes;
 use crate::site::{Site, latency, latency_beside};
 use crate::watch_load::{Layout, WatchLoad};
 
@@ -124,6 +125,10 @@ pub async fn expiry(site: &Site<'_>) -> Result<Vec<Figure>> {
         p99,
         by_before,
     ])
+}
+
+pub fn revoke_title(sizes: &ScenarioSizes) -> String {
+    format!("Revoking a lease with {} keys", count(sizes.lease_keys as f64))
 }
 
 /// Revokes one lease that has many keys, while puts go on.

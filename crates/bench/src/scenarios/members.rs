@@ -12,11 +12,12 @@ use crate::findings::Figure;
 use crate::generator::End;
 use crate::interrupt;
 use crate::load::{Load, LoadKind};
-use crate::number_format::{count, micros};
+use crate::number_format::{bytes, count, micros};
+use crate::settings::ScenarioSizes;
 use crate::site::{Site, block_on};
 
 /// Bytes of each value of the data that a new member gets.
-pub const VALUE_BYTES: u32 = 16 << 10;
+const VALUE_BYTES: u32 = 16 << 10;
 /// Time in which that data must be written.
 const FILL_LIMIT: Duration = Duration::from_secs(300);
 /// Clients, spread over the members, and the pause of each between two puts.
@@ -35,6 +36,11 @@ struct Puts {
     longest: Duration,
     /// Acknowledged keys that are not there in the end.
     lost: i64,
+}
+
+pub fn join_title(sizes: &ScenarioSizes) -> String {
+    let size = bytes(sizes.join_keys as f64 * f64::from(VALUE_BYTES));
+    format!("Joining a cluster with {size} of data")
 }
 
 /// Has a fourth member join a cluster with much data.

@@ -7,14 +7,19 @@ use crate::findings::Figure;
 use crate::generator::End;
 use crate::load::{Load, LoadKind};
 use crate::number_format::{bytes, short};
+use crate::settings::ScenarioSizes;
 use crate::site::Site;
 
 /// Bytes of a value.
 const VALUE_BYTES: u32 = 4 << 10;
 /// Bytes of a key and its value.
-pub const PAYLOAD_BYTES: u64 = 8 + VALUE_BYTES as u64;
+const PAYLOAD_BYTES: u64 = 8 + VALUE_BYTES as u64;
 const FILL_CLIENTS: u32 = 64;
 const FILL_LIMIT: Duration = Duration::from_secs(300);
+
+pub fn title(sizes: &ScenarioSizes) -> String {
+    format!("{} in values of 4 KiB", bytes((sizes.memory_keys * PAYLOAD_BYTES) as f64))
+}
 
 /// Writes the keys, lets the members settle, and returns their mean resident memory.
 pub async fn measure(site: &Site<'_>) -> Result<Vec<Figure>> {

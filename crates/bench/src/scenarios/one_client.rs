@@ -8,11 +8,16 @@ use crate::error::Result;
 use crate::findings::Figure;
 use crate::generator::End;
 use crate::load::{Load, LoadKind};
-use crate::number_format::{bytes, micros};
+use crate::number_format::{bytes, count, micros};
+use crate::settings::ScenarioSizes;
 use crate::site::Site;
 
 /// The least rate that is expected.
 const PER_SECOND_MIN: u64 = 100;
+
+pub fn title(sizes: &ScenarioSizes) -> String {
+    format!("First {} puts of a new cluster, 1 client", count(sizes.single_puts as f64))
+}
 
 pub async fn measure(site: &Site<'_>) -> Result<Vec<Figure>> {
     let (young, young_p50) = half(site).await?;

@@ -5,16 +5,16 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::{Cluster, MEMBERS, Testbed};
 use crate::error::{Error, Result};
-use crate::findings::{CatchUpRound, Findings, Latencies, Overwrites};
+use crate::findings::{Figure, median, quantile};
 use crate::generator::{self, End};
-use crate::interrupt::{self, failure_as_text};
+use crate::interrupt;
 use crate::load::{Load, LoadKind};
-use crate::prober::{Probe, Prober, quantile};
-use crate::report;
+use crate::number_format::{bytes, micros, short};
+use crate::prober::{Probe, Prober};
 use crate::sample::{CheckpointThreads, Sample};
 use crate::scenarios::costs::without_errors;
-use crate::settings::{OverwriteSettings, Settings};
-use crate::system::System;
+use crate::settings::OverwriteSettings;
+use crate::site::Site;
 
 /// Clients that write as fast as they can, and the least rate that is expected of them.
 const CLIENTS: u32 = 256;
@@ -33,26 +33,20 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// Bytes of a key.
 const KEY_BYTES: u32 = 8;
 
-/// Measures one system after the other: both share the disk.
-pub fn measure(testbed: &Testbed, settings: &Settings, findings: &mut Findings) -> Result {
-    for &system in settings.systems {
-        let found = failure_as_text(of_system(testbed, &settings.overwrites, system))?;
-        report::text::overwrites(system, &found);
-        findings.overwrites.push((system, found));
-    }
-    Ok(())
-}
+/// The phases of a round, with the names of their figures.
+const PHASES: [(Phase, &str); 5] = [
+    (Phase::Quiet, "put p99"),
+    (Phase::Checkpoint, "p99 beside a checkpoint"),
+    (Phase::MemberDown, "p99 with a member down"),
+    (Phase::CatchUp(Absence::Paused), "p99 beside a catch-up"),
+    (Phase::CatchUp(Absence::Killed), "p99 beside a start and a catch-up"),
+];
 
-fn of_system(
-    testbed: &Testbed,
-    settings: &OverwriteSettings,
-    system: System,
-) -> Result<Overwrites> {
+pub fn measure(site: &mut Site<'_>, settings: &OverwriteSettings) -> Result<Vec<Figure>> {
     let OverwriteSettings { keys, value_bytes, overwrites, rate, rounds, .. } = *settings;
-    let mut cluster = testbed.start(system)?;
     let load = Load { keys, value_bytes, ..Load::new(LoadKind::Put, CLIENTS) };
     let limit = Duration::from_secs(30 + keys.max(overwrites) / PER_SECOND_MIN);
-    let mut run = Run { testbed, cluster: &mut cluster, directory: Vec::new(), probes: Vec::new() };
+    let mut run = Run { testbed: site.testbed, cluster: &mut site.cluster, directory: Vec::new() };
     run.at_full_speed(&load, End::Keys { up_to: keys, limit })?;
     run.directory.clear();
     let written = run.at_full_speed(&load, End::Requests { total: overwrites, limit })?;
@@ -61,14 +55,37 @@ fn of_system(
     let load = Load { rate: Some(rate), ..load };
     let rounds = (0..rounds).flat_map(|_| [Absence::Paused, Absence::Killed]);
     let rounds = rounds.map(|absence| run.while_a_member_is_away(&load, settings, absence));
-    let rounds = rounds.collect::<Result<_>>()?;
-    Ok(Overwrites {
-        live_bytes: keys * u64::from(value_bytes + KEY_BYTES),
-        directory,
-        written_each: written / f64::from(value_bytes + KEY_BYTES),
-        latencies: latencies(&run.probes),
-        rounds,
-    })
+    let rounds = rounds.collect::<Result<Vec<_>>>()?;
+
+    let put_bytes = f64::from(value_bytes + KEY_BYTES);
+    let largest = |name, series: Vec<f64>, show| {
+        Figure::new(name, quantile(&series, 1.0), show).with_series(series)
+    };
+    let mut figures = vec![
+        Figure::new("live data", keys as f64 * put_bytes, bytes),
+        largest("largest directory of a member", directory, bytes),
+        Figure::new("bytes written per byte and member", written / put_bytes, short),
+    ];
+    // All rounds count together, because one stall of the machine decides the p99 of a round.
+    figures.extend(PHASES.map(|(phase, name)| {
+        let each = rounds.chunks(1).map(|round| p99_during(phase, round)).collect();
+        Figure::new(name, p99_during(phase, &rounds), micros).with_series(each)
+    }));
+    let seconds = rounds.iter().flat_map(|round| round.by_second.iter().copied());
+    figures.push(largest("p99 of the worst second", seconds.collect(), micros));
+    let times: Vec<f64> = rounds.iter().map(|round| round.catch_up.as_secs_f64() * 1e6).collect();
+    figures.push(Figure::new("median catch-up", median(times.clone()), micros).with_series(times));
+    Ok(figures.into_iter().map(Figure::detail).collect())
+}
+
+/// A steady load, during which a member leaves, returns and catches up.
+struct Round {
+    /// The latencies of the puts that count, in microseconds.
+    latencies: Vec<(Phase, f64)>,
+    /// The time from the return of the member until it had caught up.
+    catch_up: Duration,
+    /// The p99 of each second, in microseconds.
+    by_second: Vec<f64>,
 }
 
 /// A cluster that is written to, and the room that it took.
@@ -76,9 +93,7 @@ struct Run<'a> {
     testbed: &'a Testbed,
     cluster: &'a mut Cluster,
     /// Bytes of the largest directory of a member, each second.
-    directory: Vec<u64>,
-    /// The puts of all rounds whose latencies count.
-    probes: Vec<(Phase, Probe)>,
+    directory: Vec<f64>,
 }
 
 /// The work of the members beside a put.
@@ -120,7 +135,7 @@ impl Run<'_> {
         load: &Load,
         settings: &OverwriteSettings,
         absence: Absence,
-    ) -> Result<CatchUpRound> {
+    ) -> Result<Round> {
         let leader = self.cluster.leader()?;
         let victim = (leader + 1) % MEMBERS;
         let mut endpoints = self.cluster.all_endpoints();
@@ -156,11 +171,10 @@ impl Run<'_> {
             _ if probe.beside_checkpoint => Some(Phase::Checkpoint),
             _ => Some(Phase::Quiet),
         };
-        let first = self.probes.len();
-        self.probes.extend(probes.iter().filter_map(|probe| Some((phase(probe)?, *probe))));
-        Ok(CatchUpRound {
-            latencies: latencies(&self.probes[first..]),
-            catch_up_seconds: catch_up.end - catch_up.start,
+        let latency = |probe: &Probe| Some((phase(probe)?, probe.micros as f64));
+        Ok(Round {
+            latencies: probes.iter().filter_map(latency).collect(),
+            catch_up: Duration::from_secs_f64(catch_up.end - catch_up.start),
             by_second: by_second(&probes),
         })
     }
@@ -203,33 +217,24 @@ impl Run<'_> {
             if compacted.elapsed() >= COMPACTION_INTERVAL {
                 compacted = Instant::now();
                 self.cluster.compact(REVISIONS_KEPT);
-                self.directory.push(self.cluster.directory_bytes());
+                self.directory.push(self.cluster.directory_bytes() as f64);
             }
         }
         Ok(())
     }
 }
 
-fn latencies(probes: &[(Phase, Probe)]) -> Latencies {
-    let during = |phase| p99(probes.iter().filter(|(of, _)| *of == phase).map(|(_, probe)| probe));
-    Latencies {
-        quiet: during(Phase::Quiet),
-        beside_checkpoint: during(Phase::Checkpoint),
-        with_member_down: during(Phase::MemberDown),
-        beside_catch_up: during(Phase::CatchUp(Absence::Paused)),
-        beside_start_and_catch_up: during(Phase::CatchUp(Absence::Killed)),
-    }
+/// Returns the p99 of the puts of one phase, or NaN if the rounds did not have that phase.
+fn p99_during(phase: Phase, rounds: &[Round]) -> f64 {
+    let puts = rounds.iter().flat_map(|round| &round.latencies).filter(|(of, _)| *of == phase);
+    quantile(&puts.map(|(_, micros)| *micros).collect::<Vec<_>>(), 0.99)
 }
 
-/// Returns the 99th percentile of the latencies, in microseconds.
-fn p99<'a>(probes: impl Iterator<Item = &'a Probe>) -> u64 {
-    quantile(probes, 0.99)
-}
-
-fn by_second(probes: &[Probe]) -> Vec<u64> {
+/// Returns the p99 of each second, and 0 for a second without puts.
+fn by_second(probes: &[Probe]) -> Vec<f64> {
     let seconds = probes.iter().map(|probe| probe.second as u64 + 1).max().unwrap_or_default();
     let of_second = |second| probes.iter().filter(move |probe| probe.second as u64 == second);
-    (0..seconds).map(|second| p99(of_second(second))).collect()
+    (0..seconds).map(|second| crate::prober::quantile(of_second(second), 0.99) as f64).collect()
 }
 
 #[cfg(test)]
@@ -240,7 +245,7 @@ mod tests {
     fn latencies_are_those_of_their_second() {
         let probe = |second, micros| Probe { second, micros, beside_checkpoint: false };
         let probes = [probe(0.1, 5), probe(2.5, 7), probe(2.6, 9)];
-        assert_eq!(by_second(&probes), [5, 0, 9]);
-        assert_eq!(p99([].iter()), 0);
+        assert_eq!(by_second(&probes), [5.0, 0.0, 9.0]);
+        assert!(p99_during(Phase::Quiet, &[]).is_nan());
     }
 }

@@ -3,16 +3,15 @@
 
 use std::time::Duration;
 
-use crate::cluster::{Cluster, Testbed, other_pids};
 use crate::error::Result;
-use crate::findings::{AtKeys, Findings, Measurement};
-use crate::generator::{self, End};
+use crate::findings::Figure;
+use crate::generator::End;
 use crate::interrupt::{self, failure_as_text};
 use crate::load::{Load, LoadKind};
+use crate::number_format::{bytes, count, micros, short};
 use crate::row::{Row, Target};
-use crate::sample::Sample;
-use crate::settings::Settings;
-use crate::system::{BOTH, System};
+use crate::settings::Windows;
+use crate::site::{Site, block_on};
 use crate::{measure, report};
 
 /// Loads that are measured at each number of keys.
@@ -23,6 +22,8 @@ const FEW_CLIENTS: u32 = 4;
 /// Clients that write the keys, and the least rate that is expected of them.
 const FILL_CLIENTS: u32 = 256;
 const FILL_PER_SECOND_MIN: u64 = 3000;
+/// With fewer keys than this, a member's buffers take more memory than its keys.
+const MEMORY_KEYS_MIN: u64 = 100_000;
 /// Time before memory is read, in which the last writes are cleaned up.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 /// From this size on, a fixed number of values is written, not as many as a time allows: every
@@ -31,78 +32,45 @@ const LARGE_BYTES: u32 = 64 << 10;
 const LARGE_TOTAL_BYTES: u32 = 128 << 20;
 const LARGE_LIMIT: Duration = Duration::from_secs(30);
 
-/// Measures each number of keys on fresh members, one system after the other: older versions would
-/// count, and both systems at once might not fit into memory.
-pub fn keys(testbed: &Testbed, settings: &Settings, findings: &mut Findings) -> Result {
-    for keys in settings.keys {
-        let mut found = Vec::new();
-        for system in BOTH {
-            found.push((system, failure_as_text(at_keys(testbed, settings, system, *keys))?));
-        }
-        report::text::keys(*keys, &found);
-        findings.keys.push((*keys, found));
-    }
-    Ok(())
-}
-
-fn at_keys(testbed: &Testbed, settings: &Settings, system: System, keys: u64) -> Result<AtKeys> {
-    let mut cluster = testbed.start(system)?;
-    let resident = |cluster: &Cluster| {
+/// Writes a number of keys, and measures their memory and the CPU time of each kind of request.
+pub fn keys(site: &mut Site<'_>, keys: u64, windows: Windows) -> Result<Vec<Figure>> {
+    let resident = || {
         interrupt::sleep(SETTLE_TIME)?;
-        Ok(Sample::take(&cluster.pids(), &[], None)?.resident_bytes())
+        Ok(site.sample()?.resident_bytes())
     };
-    let empty = resident(&cluster)?;
+    let empty = resident()?;
     let fill = Load { keys, ..Load::new(LoadKind::Put, FILL_CLIENTS) };
     let limit = Duration::from_secs(30 + keys / FILL_PER_SECOND_MIN);
-    let endpoints = cluster.endpoints()?;
-    generator::run(&fill, &testbed.programs.raft_kv, &endpoints, End::Keys { up_to: keys, limit })?;
-    let full = resident(&cluster)?;
-    let mut loads = Vec::new();
+    block_on(site.drive(fill, End::Keys { up_to: keys, limit }))?;
+    let per_key = (resident()? - empty) / keys as f64;
+    let per_key = if keys < MEMORY_KEYS_MIN { f64::NAN } else { per_key };
+    let (mut figures, mut failed) = (vec![Figure::new("memory per key", per_key, bytes)], 0);
     for kind in KINDS {
         let is_expensive = matches!(kind, LoadKind::Range | LoadKind::Count);
         let clients = if is_expensive { FEW_CLIENTS } else { CLIENTS };
-        let load = Load { keys, ..Load::new(kind, clients) };
-        let row = Row { load, target: Target::Spread };
-        match failure_as_text(measure::measure(
-            testbed,
-            &row,
-            &mut cluster,
-            &[],
-            settings.keys_windows,
-        ))? {
-            Ok(measured) => loads.push((kind, measured)),
-            Err(why) => report::text::note(&format!("{} at {}: {why}", kind.name(), system.name())),
-        }
+        let row = Row { load: Load { keys, ..Load::new(kind, clients) }, target: Target::Spread };
+        let measured = measure::measure(site.testbed, &row, &mut site.cluster, &[], windows);
+        let cpu = match failure_as_text(measured)? {
+            Ok(measured) => {
+                failed += measured.load_report.errors();
+                measured.cpu_micros_each()
+            }
+            Err(why) => {
+                let system = site.cluster.system.name();
+                report::text::note(&format!("{} at {system}: {why}", kind.name()));
+                f64::NAN
+            }
+        };
+        figures.push(Figure::new(format!("CPU µs per {}", kind.name()), cpu, short));
     }
-    Ok(AtKeys { bytes_per_key: (full - empty) / keys as f64, loads })
+    figures.push(Figure::new("failed requests", failed as f64, count));
+    Ok(figures.into_iter().map(Figure::detail).collect())
 }
 
-/// Measures puts of small and of large values.
-pub fn values(testbed: &Testbed, settings: &Settings, findings: &mut Findings) -> Result {
-    let mut clusters = vec![testbed.start(System::RaftKv)?, testbed.start(System::Etcd)?];
-    for value_bytes in settings.value_bytes {
-        let mut found = Vec::new();
-        for n in 0..clusters.len() {
-            let others = other_pids(&clusters, n);
-            let measured = at_size(testbed, settings, &mut clusters[n], &others, *value_bytes);
-            found.push((clusters[n].system, failure_as_text(measured)?));
-        }
-        report::text::value(*value_bytes, &found);
-        findings.values.push((*value_bytes, found));
-    }
-    Ok(())
-}
-
-fn at_size(
-    testbed: &Testbed,
-    settings: &Settings,
-    cluster: &mut Cluster,
-    others: &[u32],
-    value_bytes: u32,
-) -> Result<Measurement> {
+/// Measures puts of values of one size.
+pub fn values(site: &mut Site<'_>, value_bytes: u32, mut windows: Windows) -> Result<Vec<Figure>> {
     let load = Load { value_bytes, keys: 1000, ..Load::new(LoadKind::Put, CLIENTS) };
     let row = Row { load, target: Target::Spread };
-    let mut windows = settings.windows;
     let end = if value_bytes < LARGE_BYTES {
         End::After(windows.measured)
     } else {
@@ -110,5 +78,19 @@ fn at_size(
         let total = u64::from(LARGE_TOTAL_BYTES / value_bytes);
         End::Requests { total, limit: LARGE_LIMIT }
     };
-    measure::measure_until(testbed, &row, cluster, others, windows, end)
+    let found = measure::measure_until(site.testbed, &row, &mut site.cluster, &[], windows, end)?;
+    let (report, device) = (&found.load_report, found.usage.device);
+    let written = device.map_or(f64::NAN, |device| found.each(device.bytes_written as f64));
+    let figures = [
+        Figure::rate("puts/s", report.per_second),
+        Figure {
+            show: short,
+            ..Figure::rate("MB/s", report.per_second * f64::from(value_bytes) / 1e6)
+        },
+        Figure::new("CPU µs per put", found.cpu_micros_each(), short),
+        Figure::new("p99", report.latency[1] as f64, micros),
+        Figure::new("bytes written per put", written, bytes),
+        Figure::new("failed puts", report.errors() as f64, count),
+    ];
+    Ok(figures.map(Figure::detail).into())
 }

@@ -15,6 +15,7 @@ use crate::load::{Load, LoadKind};
 use crate::number_format::{bytes, count, micros, short};
 use crate::prober::Prober;
 use crate::putter::{self, PUT_INTERVAL, Putter};
+use crate::settings::ScenarioSizes;
 use crate::site::{Site, latency_beside};
 use crate::watch_load::{Layout, WatchLoad, create_request};
 
@@ -63,6 +64,11 @@ pub async fn one_key(site: &Site<'_>) -> Result<Vec<Figure>> {
         Figure::new("put p50", meanwhile, micros),
         Figure::new("put p50 relative to no watchers", meanwhile / idle, short),
     ])
+}
+
+pub fn own_keys_title(sizes: &ScenarioSizes) -> String {
+    let (watchers, connections) = (count(sizes.watchers as f64), count(sizes.connections as f64));
+    format!("{watchers} watchers with one key each, {connections} connections")
 }
 
 /// Puts keys at full speed, each of which has a watcher. There are many connections.
@@ -134,6 +140,10 @@ pub async fn late(site: &Site<'_>) -> Result<Vec<Figure>> {
         p99,
         by_before,
     ])
+}
+
+pub fn stalled_title(sizes: &ScenarioSizes) -> String {
+    format!("A stalled watch stream, {} changes of 1 MiB", sizes.large_values)
 }
 
 /// Tells a stream of large values that it never reads.

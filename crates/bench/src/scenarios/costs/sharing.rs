@@ -9,7 +9,8 @@ use crate::findings::Figure;
 use crate::generator::{self, End};
 use crate::interrupt;
 use crate::load::{Load, LoadKind};
-use crate::number_format::{micros, short};
+use crate::number_format::{count, micros, short};
+use crate::settings::ScenarioSizes;
 use crate::site::Site;
 use crate::system::System;
 
@@ -34,6 +35,10 @@ pub fn quotas(site: &Site<'_>) -> Result<Vec<Figure>> {
     })?;
     let shared = cpu_per_put(site, &cluster, &[])?;
     Ok(vec![Figure::new("relative CPU per put", shared / plain, short)])
+}
+
+pub fn lists_title(sizes: &ScenarioSizes) -> String {
+    format!("Gets beside eight clients that list {} keys", count(sizes.listed_keys as f64))
 }
 
 /// Returns the median time of small gets beside clients that list all keys.
