@@ -20,10 +20,8 @@ mod load;
 mod machine;
 mod measure;
 mod number_format;
-mod prober;
 mod proc;
 mod programs;
-mod putter;
 mod regression;
 mod report;
 mod row;
@@ -36,6 +34,7 @@ mod subject;
 mod system;
 mod training;
 mod watch_load;
+mod writer;
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -1,14 +1,12 @@
-//! The members at which a scenario happens, and how its figures are made.
+//! The cluster on which a scenario runs.
 
 use tokio::task::LocalSet;
 
 use crate::cluster::{Cluster, Layout, Testbed};
 use crate::error::{Context, Result};
-use crate::findings::{Figure, LoadReport};
+use crate::findings::LoadReport;
 use crate::generator::{self, End};
 use crate::load::Load;
-use crate::number_format::{micros, short};
-use crate::prober::{Probe, quantile};
 use crate::sample::Sample;
 use crate::settings::ScenarioSizes;
 use crate::system::System;
@@ -62,19 +60,4 @@ impl Site<'_> {
 pub fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     LocalSet::new().block_on(&runtime.context("no runtime")?, work)
-}
-
-/// Returns a quantile of the latencies, in microseconds: infinite if no put was answered.
-pub fn latency(puts: Vec<&Probe>, at: f64) -> f64 {
-    if puts.is_empty() { f64::INFINITY } else { quantile(puts, at) as f64 }
-}
-
-/// Returns the p99 of the puts that began at `start` or later, and its ratio to that of the others.
-pub fn latency_beside(puts: &[Probe], start: f64) -> [Figure; 2] {
-    let (before, beside): (Vec<_>, Vec<_>) = puts.iter().partition(|put| put.second < start);
-    let (before, beside) = (latency(before, 0.99), latency(beside, 0.99));
-    [
-        Figure::new("put p99", beside, micros),
-        Figure::new("put p99 relative to before", beside / before, short),
-    ]
 }

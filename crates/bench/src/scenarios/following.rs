@@ -3,23 +3,24 @@
 //! The site's cluster is the source, and each scenario starts its own followers. The figures
 //! count as Raft-KV's, whatever the source is.
 
-mod steady;
+mod lag;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use self::steady::{Put, Puts, put_and_watch, put_during, sleep};
+use self::lag::{put_and_watch, put_during, put_for, sleep};
 use crate::cluster::{Cluster, Layout, MEMBERS, run};
 use crate::delay_proxy::DelayProxy;
 use crate::error::{Context, Error, Result};
-use crate::findings::Figure;
+use crate::findings::{Figure, quantile};
 use crate::generator::End;
 use crate::load::{Load, LoadKind};
 use crate::number_format::{bytes, count, micros, short};
 use crate::scenarios::costs::{STEP_LIMIT, drive, request, words};
 use crate::settings::ScenarioSizes;
-use crate::site::{Site, block_on, latency};
+use crate::site::{Site, block_on};
 use crate::system::System;
+use crate::writer::Put;
 use crate::{measure, proc};
 
 /// Puts a second of `follow-etcd` and of `follow-standby`.
@@ -53,15 +54,15 @@ fn cost_and_lag(site: &mut Site<'_>) -> Result<Vec<Figure>> {
         let before = site.sample()?;
         let puts = block_on(async {
             let Some(follower) = &follower else {
-                return put_during(source, ETCD_RATE, sleep(window)).await?.without_failures();
+                return Ok(put_for(source, ETCD_RATE, window).await?.len());
             };
             let watched = follower.endpoint(0);
-            let (puts, more) = put_and_watch(source, ETCD_RATE, window, &watched).await?;
-            lags.extend(more);
-            Ok(puts)
+            let more = put_and_watch(source, ETCD_RATE, window, &watched).await?;
+            lags.extend(&more);
+            Ok(more.len())
         })?;
         totals[n % 2].0 += site.sample()?.since(&before).cpu_micros;
-        totals[n % 2].1 += puts.acknowledged.len();
+        totals[n % 2].1 += puts;
     }
     let [alone, followed] = totals.map(|(cpu_micros, puts)| cpu_micros / puts as f64);
     let seconds = (CPU_WINDOWS / 2) as f64 * window.as_secs_f64();
@@ -69,8 +70,8 @@ fn cost_and_lag(site: &mut Site<'_>) -> Result<Vec<Figure>> {
         Figure::rate("puts/s with a follower", totals[1].1 as f64 / seconds),
         Figure::new("etcd's CPU per put, alone", alone, micros),
         Figure::new("etcd's relative CPU with a follower", followed / alone, short),
-        Figure::new("lag p50", latency(lags.iter().collect(), 0.5), micros),
-        Figure::new("lag p99", latency(lags.iter().collect(), 0.99), micros),
+        Figure::new("lag p50", quantile(&lags, 0.5), micros),
+        Figure::new("lag p99", quantile(&lags, 0.99), micros),
     ])
 }
 
@@ -80,25 +81,28 @@ fn cutover(site: &Site<'_>) -> Result<Vec<Figure>> {
     let follower = start_follower(site, &site.endpoints, MEMBERS, &flags)?;
     run(&command(site, &follower, &["verify"]), STEP_LIMIT)?;
     let promote = command(site, &follower, &["promote", "--yes"]);
-    let mut began = tokio::time::Instant::now();
+    let mut began = Instant::now();
     let promotion = async {
         sleep(site.sizes.window / 2).await?;
-        began = tokio::time::Instant::now();
+        began = Instant::now();
         let promoted = tokio::task::spawn_blocking(move || run(&promote, STEP_LIMIT));
         promoted.await.context("the thread of `follow promote`")??;
         sleep(site.sizes.window / 2).await
     };
-    let Puts { acknowledged, failed } =
-        block_on(put_during(&follower.all_endpoints(), ETCD_RATE, promotion))?;
+    let puts = block_on(put_during(&follower.all_endpoints(), ETCD_RATE, promotion))?;
+    let (acknowledged, failed): (Vec<Put>, _) =
+        puts.iter().partition(|put| put.revision().is_some());
+    let failed = failed.len();
     // Nothing else writes, so a repeated revision is a lost put, and a skipped one a duplicate.
-    let mut revisions: Vec<i64> = acknowledged.iter().map(|put| put.revision).collect();
+    let mut revisions: Vec<i64> = acknowledged.iter().filter_map(Put::revision).collect();
     revisions.sort_unstable();
     if let Some(pair) = revisions.windows(2).find(|pair| failed == 0 && pair[0] + 1 != pair[1]) {
         return Err(Error(format!("the revisions of the puts are not consecutive: {pair:?}")));
     }
-    let gap = acknowledged.windows(2).map(|pair| pair[1].at - pair[0].at).max();
-    let (before, after) = acknowledged.split_at(acknowledged.partition_point(|put| put.at < began));
-    let longest = |puts: &[Put]| puts.iter().map(|put| put.at - put.planned).max();
+    let gap = acknowledged.windows(2).map(|pair| pair[1].ended - pair[0].ended).max();
+    let (before, after) =
+        acknowledged.split_at(acknowledged.partition_point(|put| put.ended < began));
+    let longest = |puts: &[Put]| puts.iter().map(|put| put.ended - put.due).max();
     let [gap, before, longest] =
         [gap, longest(before), longest(after)].map(|it| it.map_or(f64::NAN, as_micros));
     Ok(vec![
@@ -150,15 +154,15 @@ pub fn standby(site: &mut Site<'_>) -> Result<Vec<Figure>> {
     let proxy = DelayProxy::start(&site.endpoints[0], DELAY)?;
     let standby = start_follower(site, &[proxy.address.to_string()], 1, &|_| Vec::new())?;
     let (window, watched) = (site.sizes.follow_window, standby.endpoint(0));
-    let (puts, lags) = block_on(put_and_watch(&site.endpoints, STANDBY_RATE, window, &watched))?;
+    let lags = block_on(put_and_watch(&site.endpoints, STANDBY_RATE, window, &watched))?;
     let third = lags.len() / 3;
     let [first, last] = [&lags[..third], &lags[lags.len() - third..]];
     Ok(vec![
-        Figure::rate("puts/s", puts.acknowledged.len() as f64 / window.as_secs_f64()),
-        Figure::new("lag p50, first third", latency(first.iter().collect(), 0.5), micros),
-        Figure::new("lag p99, first third", latency(first.iter().collect(), 0.99), micros),
-        Figure::new("lag p50, last third", latency(last.iter().collect(), 0.5), micros),
-        Figure::new("lag p99, last third", latency(last.iter().collect(), 0.99), micros),
+        Figure::rate("puts/s", lags.len() as f64 / window.as_secs_f64()),
+        Figure::new("lag p50, first third", quantile(first, 0.5), micros),
+        Figure::new("lag p99, first third", quantile(first, 0.99), micros),
+        Figure::new("lag p50, last third", quantile(last, 0.5), micros),
+        Figure::new("lag p99, last third", quantile(last, 0.99), micros),
     ])
 }
 

@@ -16,10 +16,10 @@ use crate::error::{Context, Error, Result};
 use crate::findings::Figure;
 use crate::interrupt;
 use crate::number_format::{bytes, count, micros, short};
-use crate::prober::Prober;
 use crate::settings::ScenarioSizes;
-use crate::site::{Site, latency, latency_beside};
+use crate::site::Site;
 use crate::watch_load::{Layout, WatchLoad};
+use crate::writer::{Plan, Writer, latencies_around, latency_beside};
 
 /// Streams of renewals, and the leases that each renews without end.
 const RENEWING: u64 = 64;
@@ -104,21 +104,21 @@ pub async fn expiry(site: &Site<'_>) -> Result<Vec<Figure>> {
         ..WatchCreateRequest::default()
     };
     let mut load = WatchLoad::open(&site.endpoints, Layout::new(1, 1), create).await?;
-    let prober = Prober::start(site.endpoints.clone(), Vec::new())?;
+    let writer = Writer::start_thread(Plan::PROBES, &site.endpoints)?;
     let left = end.saturating_duration_since(Instant::now());
     if left < site.sizes.window || load.events() > 0 {
         return Err(Error(format!("{leases} leases could not be granted within {ttl:?}")));
     }
     tokio::time::sleep_until(end.into()).await;
-    let start = prober.seconds();
+    let start = Instant::now();
     let all_gone = load.wait_for(leases, EXPIRY_LIMIT).await;
     interrupt::check()?;
     let late = match all_gone {
         Ok(last) => last.saturating_duration_since(all_due.get()).as_secs_f64() * 1e6,
         Err(_) => f64::INFINITY,
     };
-    let gone_per_second = load.events() as f64 / (prober.seconds() - start);
-    let [p99, by_before] = latency_beside(&prober.stop()?, start);
+    let gone_per_second = load.events() as f64 / start.elapsed().as_secs_f64();
+    let [p99, by_before] = latency_beside(&writer.stop().await?, start);
     Ok(vec![
         Figure::new("delay of the last expiry", late, micros),
         Figure::rate("expiries/s", gone_per_second),
@@ -138,21 +138,20 @@ pub async fn revoke(site: &Site<'_>) -> Result<Vec<Figure>> {
     attach(&mut connection, site.sizes.lease_keys, |_| 1).await.context("its keys")?;
     let options = Options::default().request_timeout(REVOKE_LIMIT);
     let client = Client::with_options([&site.endpoints[0]], options).context("a client")?;
-    let prober = Prober::start(site.endpoints.clone(), Vec::new())?;
+    let writer = Writer::start_thread(Plan::PROBES, &site.endpoints)?;
     tokio::time::sleep(site.sizes.window).await;
-    let (start, begun) = (prober.seconds(), Instant::now());
+    let start = Instant::now();
     let time = match client.revoke_lease(1).await {
-        Ok(_) => begun.elapsed().as_secs_f64() * 1e6,
+        Ok(_) => start.elapsed().as_secs_f64() * 1e6,
         // etcd gives up waiting after seven seconds.
         Err(error) if error.code() == Code::Unavailable => f64::INFINITY,
         Err(error) => return Err(Error(error.to_string())),
     };
     tokio::time::sleep(site.sizes.window / 4).await;
-    let probes = prober.stop()?;
-    let (idle, meanwhile): (Vec<_>, Vec<_>) = probes.iter().partition(|probe| probe.second < start);
+    let [before, meanwhile] = latencies_around(&writer.stop().await?, start, 1.0);
     Ok(vec![
-        Figure::new("longest put", latency(meanwhile, 1.0), micros),
-        Figure::new("longest put beforehand", latency(idle, 1.0), micros),
+        Figure::new("longest put", meanwhile, micros),
+        Figure::new("longest put beforehand", before, micros),
         Figure::new("time to revoke", time, micros),
     ])
 }

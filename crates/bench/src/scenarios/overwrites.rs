@@ -1,6 +1,7 @@
 //! Measures a cluster whose keys are written again and again, while old revisions are compacted: its room on the disk,
 //! the bytes that it writes, and the latency of puts while checkpoints are written and while a member catches up.
 
+use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use crate::cluster::{Cluster, MEMBERS, Testbed};
@@ -10,11 +11,11 @@ use crate::generator::{self, End};
 use crate::interrupt;
 use crate::load::{Load, LoadKind};
 use crate::number_format::{bytes, micros, short};
-use crate::prober::{Probe, Prober};
 use crate::sample::{CheckpointThreads, Sample};
 use crate::scenarios::costs::without_errors;
 use crate::settings::OverwriteSettings;
-use crate::site::Site;
+use crate::site::{Site, block_on};
+use crate::writer::{Plan, Put, Writer};
 
 /// Clients that write as fast as they can, and the least rate that is expected of them.
 const CLIENTS: u32 = 256;
@@ -30,6 +31,8 @@ const COMPACTION_INTERVAL: Duration = Duration::from_secs(1);
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time between two looks whether a phase is over. A look at a catch-up is work that no other phase has: two new connections.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// Time between two samples of the threads that write checkpoints.
+const THREADS_INTERVAL: Duration = Duration::from_millis(10);
 /// Bytes of a key.
 const KEY_BYTES: u32 = 8;
 
@@ -140,22 +143,22 @@ impl Run<'_> {
         let victim = (leader + 1) % MEMBERS;
         let mut endpoints = self.cluster.all_endpoints();
         endpoints.remove(victim);
-        let prober = Prober::start(endpoints.clone(), self.cluster.pids())?;
+        let (start, writer) = (Instant::now(), Writer::start_thread(Plan::PROBES, &endpoints)?);
         let raft_kv = &self.testbed.programs.raft_kv;
         let (window, time_away) = (settings.window, settings.time_away());
         let end = End::After(WARM_UP + 2 * window + time_away + CATCH_UP_TIMEOUT);
         let mut running = generator::start(load, raft_kv, &endpoints, end)?;
-        self.compact_for(WARM_UP + 2 * window)?;
-        let before = WARM_UP.as_secs_f64()..prober.seconds();
+        let samples = self.compact_and_sample_checkpoints(WARM_UP + 2 * window)?;
+        let before = start + WARM_UP..Instant::now();
         self.keep_away(victim, absence, time_away)?;
-        let back = prober.seconds();
+        let back = Instant::now();
         // Also with what is written meanwhile: until it has what the leader had at the last look.
         let mut goal = None;
         self.compact_until(|cluster| {
             let goal = std::mem::replace(&mut goal, cluster.applied(leader));
             goal.is_some() && cluster.applied(victim) >= goal || running.is_over()
         })?;
-        let catch_up = back..prober.seconds();
+        let catch_up = back..Instant::now();
         if running.is_over() {
             without_errors(running.wait()?)?;
             return Err(Error(format!("a member did not catch up within {CATCH_UP_TIMEOUT:?}")));
@@ -163,19 +166,22 @@ impl Run<'_> {
         // Memory that the member frees may stall a virtual machine, and must not raise the next round's first figure.
         self.compact_for(window)?;
         without_errors(running.stop()?)?;
-        let probes = prober.stop()?;
-        let phase = |probe: &Probe| match probe.second {
-            second if !(before.start..catch_up.end).contains(&second) => None,
-            second if second >= catch_up.start => Some(Phase::CatchUp(absence)),
-            second if second >= before.end => Some(Phase::MemberDown),
-            _ if probe.beside_checkpoint => Some(Phase::Checkpoint),
+        let puts = block_on(writer.stop())?;
+        let is_beside_checkpoint = |due| {
+            let earlier = &samples[..samples.partition_point(|(at, _)| *at <= due)];
+            earlier.last().is_some_and(|(_, is_busy)| *is_busy)
+        };
+        let phase = |put: &Put| match put.due {
+            due if !(before.start..catch_up.end).contains(&due) => None,
+            due if due >= catch_up.start => Some(Phase::CatchUp(absence)),
+            due if due >= before.end => Some(Phase::MemberDown),
+            due if is_beside_checkpoint(due) => Some(Phase::Checkpoint),
             _ => Some(Phase::Quiet),
         };
-        let latency = |probe: &Probe| Some((phase(probe)?, probe.micros as f64));
         Ok(Round {
-            latencies: probes.iter().filter_map(latency).collect(),
-            catch_up: Duration::from_secs_f64(catch_up.end - catch_up.start),
-            by_second: by_second(&probes),
+            latencies: puts.iter().filter_map(|put| Some((phase(put)?, put.micros()))).collect(),
+            catch_up: catch_up.end - catch_up.start,
+            by_second: by_second(&puts, start),
         })
     }
 
@@ -204,6 +210,22 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Returns for each sample its time, and whether a member was writing a checkpoint.
+    fn compact_and_sample_checkpoints(&mut self, time: Duration) -> Result<Vec<(Instant, bool)>> {
+        let (mut threads, (running, stop)) =
+            (CheckpointThreads::of(&self.cluster.pids()), channel::<()>());
+        let sampler = std::thread::spawn(move || {
+            let mut samples = Vec::new();
+            while stop.recv_timeout(THREADS_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                samples.push((Instant::now(), threads.are_busy()));
+            }
+            samples
+        });
+        self.compact_for(time)?;
+        drop(running);
+        sampler.join().map_err(|_| Error("the sampler of checkpoints panicked".to_owned()))
+    }
+
     fn compact_for(&mut self, time: Duration) -> Result {
         let start = Instant::now();
         self.compact_until(|_| start.elapsed() >= time)
@@ -230,22 +252,32 @@ fn p99_during(phase: Phase, rounds: &[Round]) -> f64 {
     quantile(&puts.map(|(_, micros)| *micros).collect::<Vec<_>>(), 0.99)
 }
 
-/// Returns the p99 of each second, and 0 for a second without puts.
-fn by_second(probes: &[Probe]) -> Vec<f64> {
-    let seconds = probes.iter().map(|probe| probe.second as u64 + 1).max().unwrap_or_default();
-    let of_second = |second| probes.iter().filter(move |probe| probe.second as u64 == second);
-    (0..seconds).map(|second| crate::prober::quantile(of_second(second), 0.99) as f64).collect()
+/// Returns the p99 of each second from `start` on, and 0 for a second without puts.
+fn by_second(puts: &[Put], start: Instant) -> Vec<f64> {
+    let mut seconds: Vec<Vec<f64>> = Vec::new();
+    for put in puts {
+        let second = (put.due - start).as_secs() as usize;
+        seconds.resize(seconds.len().max(second + 1), Vec::new());
+        seconds[second].push(put.micros());
+    }
+    seconds.iter().map(|times| if times.is_empty() { 0.0 } else { quantile(times, 0.99) }).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::writer::Outcome;
 
     #[test]
     fn latencies_are_those_of_their_second() {
-        let probe = |second, micros| Probe { second, micros, beside_checkpoint: false };
-        let probes = [probe(0.1, 5), probe(2.5, 7), probe(2.6, 9)];
-        assert_eq!(by_second(&probes), [5.0, 0.0, 9.0]);
+        let start = Instant::now();
+        let put = |millis, micros| {
+            let due = start + Duration::from_millis(millis);
+            let ended = due + Duration::from_micros(micros);
+            Put { due, sent: due, ended, outcome: Outcome::Acknowledged(1) }
+        };
+        let found = by_second(&[put(100, 5), put(2500, 7), put(2600, 9)], start);
+        assert_eq!(found.into_iter().map(f64::round).collect::<Vec<_>>(), [5.0, 0.0, 9.0]);
         assert!(p99_during(Phase::Quiet, &[]).is_nan());
     }
 }

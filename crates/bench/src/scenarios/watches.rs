@@ -13,12 +13,20 @@ use crate::generator::End;
 use crate::interrupt;
 use crate::load::{Load, LoadKind};
 use crate::number_format::{bytes, count, micros, short};
-use crate::prober::Prober;
-use crate::putter::{self, PUT_INTERVAL, Putter};
 use crate::settings::ScenarioSizes;
-use crate::site::{Site, latency_beside};
+use crate::site::Site;
 use crate::watch_load::{Layout, WatchLoad, create_request};
+use crate::writer::{Links, Plan, Writer, latency_beside};
 
+/// The key of single puts, and the time between two of them.
+const KEY: &str = "steady";
+const PUT_INTERVAL: Duration = Duration::from_millis(50);
+const SINGLE_PUTS: Plan = Plan {
+    interval: None,
+    links: Links::Connections(1),
+    in_flight_max: 1,
+    key: |_| KEY.to_owned(),
+};
 /// Watchers of that key on one stream.
 const WATCHERS_EACH: u64 = 100;
 /// Connections of idle watchers.
@@ -42,17 +50,16 @@ const PREFIX_VALUE_BYTES: u32 = 2 << 10;
 /// Puts one key that many watch, at a steady pace.
 pub async fn one_key(site: &Site<'_>) -> Result<Vec<Figure>> {
     let watchers = site.sizes.watchers;
-    let mut putter = Putter::start(&site.endpoints[0])?;
-    let idle = median(putter.put_steadily(site.sizes.puts).await?);
-    let create =
-        |_| WatchCreateRequest { key: putter::KEY.into(), ..WatchCreateRequest::default() };
+    let mut writer = Writer::start_thread(SINGLE_PUTS, &site.endpoints)?;
+    let idle = median_put(&mut writer, site.sizes.puts).await?;
+    let create = |_| WatchCreateRequest { key: KEY.into(), ..WatchCreateRequest::default() };
     let layout = Layout::new(watchers, watchers / WATCHERS_EACH);
     let mut watching = WatchLoad::open(&site.endpoints, layout, create).await?;
     let (mut answers, mut last) = (Vec::new(), Vec::new());
     let before = site.sample()?;
     for n in 1..=site.sizes.puts {
         let start = Instant::now();
-        answers.push(putter.put().await?);
+        answers.push(writer.put().await?);
         last.push(micros_of(watching.wait_for(n * watchers, EVENTS_LIMIT).await? - start));
         tokio::time::sleep_until((start + PUT_INTERVAL).into()).await;
     }
@@ -94,8 +101,8 @@ pub async fn own_keys(site: &Site<'_>) -> Result<Vec<Figure>> {
 /// Opens many watchers at one member, and leaves them alone.
 pub async fn idle(site: &Site<'_>) -> Result<Vec<Figure>> {
     let (watchers, leader) = (site.sizes.idle_watchers, &site.endpoints[..1]);
-    let mut putter = Putter::start(&leader[0])?;
-    let alone = median(putter.put_steadily(site.sizes.puts).await?);
+    let mut writer = Writer::start_thread(SINGLE_PUTS, leader)?;
+    let alone = median_put(&mut writer, site.sizes.puts).await?;
     let empty = site.leader_bytes()?;
     let create = |n| WatchCreateRequest {
         key: format!("idle{n:08}").into(),
@@ -105,7 +112,7 @@ pub async fn idle(site: &Site<'_>) -> Result<Vec<Figure>> {
         WatchLoad::open(leader, Layout::new(watchers, IDLE_CONNECTIONS), create).await?;
     tokio::time::sleep(SETTLE_TIME).await;
     let full = site.leader_bytes()?;
-    let beside = median(putter.put_steadily(site.sizes.puts).await?);
+    let beside = median_put(&mut writer, site.sizes.puts).await?;
     Ok(vec![
         Figure::new("memory per watcher", (full - empty) / watchers as f64, bytes),
         Figure::new("put p50", beside, micros),
@@ -118,11 +125,11 @@ pub async fn late(site: &Site<'_>) -> Result<Vec<Figure>> {
     let total = site.sizes.revisions;
     let limit = Duration::from_secs(30 + total / PER_SECOND_MIN);
     site.drive(Load::new(LoadKind::Put, CLIENTS), End::Requests { total, limit }).await?;
-    let prober = Prober::start(site.endpoints.clone(), Vec::new())?;
+    let writer = Writer::start_thread(Plan::PROBES, &site.endpoints)?;
     interrupt::sleep(site.sizes.window)?;
-    let (start, before) = (prober.seconds(), site.sample()?);
+    let (start, before) = (Instant::now(), site.sample()?);
     let (mut times, mut events) = (Vec::new(), 0);
-    while times.is_empty() || prober.seconds() < start + site.sizes.window.as_secs_f64() {
+    while times.is_empty() || start.elapsed() < site.sizes.window {
         let begun = Instant::now();
         let create = |_| WatchCreateRequest { start_revision: 1, ..everything() };
         let mut watching = WatchLoad::open(&site.endpoints, Layout::new(1, 1), create).await?;
@@ -132,7 +139,7 @@ pub async fn late(site: &Site<'_>) -> Result<Vec<Figure>> {
         times.push(caught_up.map_or(f64::INFINITY, |last| micros_of(last - begun)));
     }
     let usage = site.sample()?.since(&before);
-    let [p99, by_before] = latency_beside(&prober.stop()?, start);
+    let [p99, by_before] = latency_beside(&writer.stop().await?, start);
     Ok(vec![
         Figure::new("time to catch up", median(times), micros),
         Figure::rate("events/s", events as f64 / usage.seconds),
@@ -163,7 +170,7 @@ pub async fn stalled(site: &Site<'_>) -> Result<Vec<Figure>> {
     let mut watching =
         WatchLoad::open(&site.endpoints, Layout::new(1, 1), move |_| other.clone()).await?;
     put().await?;
-    let prober = Prober::start(site.endpoints.clone(), Vec::new())?;
+    let writer = Writer::start_thread(Plan::PROBES, &site.endpoints)?;
     let alone = put().await?;
     let (mut stalled, mut is_created) = (Connection::open(&site.endpoints[0]).await?, false);
     let stream = stalled.stream("Watch/Watch");
@@ -172,10 +179,10 @@ pub async fn stalled(site: &Site<'_>) -> Result<Vec<Figure>> {
     while !is_created {
         stalled.exchange(|_, _| is_created = true).await?;
     }
-    let start = prober.seconds();
+    let start = Instant::now();
     let beside = put().await?;
     watching.wait_for(3 * site.sizes.large_values, EVENTS_LIMIT).await?;
-    let [p99, by_before] = latency_beside(&prober.stop()?, start);
+    let [p99, by_before] = latency_beside(&writer.stop().await?, start);
     let memory = Figure::new("memory for the stream", (beside - alone).max(0.0), bytes);
     Ok(vec![memory, p99, by_before])
 }
@@ -203,6 +210,16 @@ pub async fn prefix(site: &Site<'_>) -> Result<Vec<Figure>> {
         Figure::new("CPU µs per put", cpu_micros / report.requests as f64, short),
         Figure::new("failed puts", report.errors() as f64, count),
     ])
+}
+
+/// Puts with a pause after each response, and returns the median latency in microseconds.
+async fn median_put(writer: &mut Writer, puts: u64) -> Result<f64> {
+    let mut times = Vec::new();
+    for _ in 0..puts {
+        times.push(writer.put().await?);
+        tokio::time::sleep(PUT_INTERVAL).await;
+    }
+    Ok(median(times))
 }
 
 fn micros_of(time: Duration) -> f64 {

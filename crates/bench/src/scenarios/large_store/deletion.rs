@@ -8,11 +8,11 @@ use raft_kv_client::{Client, Delete, Options};
 use super::{POLL_INTERVAL, step_limit, store_bytes};
 use crate::error::{Context, Error, Result};
 use crate::findings::Figure;
+use crate::interrupt;
 use crate::number_format::{bytes, micros};
 use crate::scenarios::costs::request;
 use crate::site::{Site, block_on};
 use crate::system::System;
-use crate::{interrupt, putter};
 
 /// Keys that one request deletes.
 const CHUNK_KEYS: u64 = 1000;
@@ -76,7 +76,7 @@ async fn longest_put(endpoint: &str, limit: Duration, stop: &Receiver<()>) -> Re
     let mut longest = Duration::ZERO;
     while stop.try_recv() == Err(TryRecvError::Empty) {
         let start = Instant::now();
-        while let Err(error) = client.put(putter::KEY, vec![b'v'; 256]).await {
+        while let Err(error) = client.put("steady", vec![b'v'; 256]).await {
             interrupt::check()?;
             if start.elapsed() > limit {
                 return Err(Error(format!("no put succeeded for {limit:?}: {error}")));
