@@ -83,7 +83,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Connects, and starts to put on this thread's `LocalSet`.
+    /// Opens the links, and starts to put on this thread's `LocalSet`.
     pub async fn start(plan: Plan, endpoints: &[String]) -> Result<Writer> {
         let ((requests, requested), (report, reports)) = (watch::channel(()), unbounded_channel());
         let links = plan.links.open(endpoints).await?;
@@ -243,7 +243,7 @@ mod tests {
     #[test]
     fn puts_are_due_at_interval_and_wait_for_free_slot() {
         let (endpoints, interval) = (empty_server(), Duration::from_micros(10));
-        for links in [Links::Clients, Links::Connections(1)] {
+        for links in [Links::Clients, Links::ConnectedClients, Links::Connections(1)] {
             let plan = Plan { interval: Some(interval), links, in_flight_max: 1, ..Plan::PROBES };
             let puts = block_on(async {
                 let mut writer = Writer::start(plan, &endpoints).await?;

@@ -18,7 +18,7 @@ use crate::writer::{Links, Outcome, Plan, Put, Writer};
 
 const PUTS: Plan = Plan {
     interval: Some(Duration::from_millis(1)),
-    links: Links::Clients,
+    links: Links::ConnectedClients,
     in_flight_max: usize::MAX,
     key: |n| format!("{:08}", n % 1000),
 };

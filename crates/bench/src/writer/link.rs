@@ -20,6 +20,8 @@ pub enum Links {
     /// A client for each endpoint, because a client of all would hide the silence of one. Clients
     /// reconnect, obey flow control, and time out after 5 s.
     Clients,
+    /// The same, but each client first connects with a put that is not recorded.
+    ConnectedClients,
     /// A number of [`Connection`]s, to the endpoints in turn. They take far less CPU time and
     /// never retry. They ignore flow control, so `in_flight_max` must not exceed 128.
     Connections(usize),
@@ -37,16 +39,17 @@ pub enum Outcome {
 type Ending = (CallId, Outcome, Instant);
 
 impl Links {
-    /// Connects. A client does so with a put that is not recorded.
     pub(super) async fn open(self, endpoints: &[String]) -> Result<Vec<Link>> {
         let len = if let Links::Connections(len) = self { len } else { endpoints.len() };
         let mut links = Vec::new();
         for endpoint in endpoints.iter().cycle().take(len) {
             links.push(match self {
-                Links::Clients => {
+                Links::Clients | Links::ConnectedClients => {
                     let options = Options::default().request_timeout(RESPONSE_LIMIT);
                     let client = Client::with_options([endpoint], options).context(endpoint)?;
-                    client.put("connected", "").await.context("the writer's first put")?;
+                    if matches!(self, Links::ConnectedClients) {
+                        client.put("connected", "").await.context("the writer's first put")?;
+                    }
                     Link::Client { client, sent: 0, calls: JoinSet::new(), ended: Vec::new() }
                 }
                 Links::Connections(_) => {
