@@ -14,7 +14,7 @@ use proto::etcdserverpb::request_op::Request;
 use raft_kv_client::{Client, Event, Watch};
 use splitmix64::SplitMix64;
 
-use crate::monitoring::sum;
+use crate::operations::monitoring::sum;
 use crate::support::archive::{
     Archive, assert_prints, client, connect, put, stdout, until_archived,
 };

@@ -11,8 +11,8 @@ use raft_kv_client::{Code, Put, Watch};
 use tokio::sync::mpsc::unbounded_channel;
 
 use super::site::{PASSWORD, RELAY, Site, put};
-use crate::audit::records_until;
-use crate::monitoring::sum;
+use crate::operations::monitoring::sum;
+use crate::security::audit::records_until;
 use crate::support::archive::{assert_prints, client, run, stdout};
 use crate::support::cluster::{Cluster, Kind};
 use crate::support::http1::Http;
@@ -390,7 +390,7 @@ fn operators_see_the_relays_own_leader_operations_and_disk() {
             connection.range(probe.clone()).await.is_ok()
         })
         .await;
-        crate::health::freeze(first);
+        crate::operations::health::freeze(first);
         until("the probe of etcdctl fails", async || {
             connection
                 .range(probe.clone())

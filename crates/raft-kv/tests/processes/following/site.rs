@@ -10,7 +10,7 @@ use raft_kv_client::{Client, Get, Options, Permission, PermissionType, Tls, Watc
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::secure_client::{certificates, require_tls};
+use crate::security::client::{certificates, require_tls};
 use crate::support::archive::{client, stdout};
 use crate::support::cluster::{Cluster, Kind, START_LIMIT};
 use crate::support::kv::Connection;

@@ -12,7 +12,7 @@ use tokio::sync::mpsc::unbounded_channel;
 
 use super::relay::create_watch;
 use super::site::{RELAY, Site};
-use crate::auth::all_rpcs;
+use crate::security::auth::all_rpcs;
 use crate::support::block_on;
 use crate::support::cluster::Kind;
 use crate::support::kv::Connection;

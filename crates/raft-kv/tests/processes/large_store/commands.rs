@@ -8,7 +8,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use super::{Data, MIB, data_files, get, hash, until_at_last};
-use crate::monitoring::sum;
+use crate::operations::monitoring::sum;
 use crate::support::archive::{assert_prints, connect, stdout, until_archived};
 use crate::support::cluster::{Cluster, Kind, Member, peak_memory, wait_until_member_serves};
 use crate::support::store::delete_and_compact;

@@ -1,0 +1,6 @@
+//! The client port, through the client library, the JSON gateway and plain HTTP/2.
+
+mod client;
+mod gateway;
+mod http2;
+mod recipes;

@@ -1,0 +1,260 @@
+//! Continuous backup to a directory, and the commands that list, verify and restore it.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use proto::etcdserverpb as pb;
+use serde_json::json;
+use splitmix64::SplitMix64;
+use tokio::task::JoinSet;
+
+use crate::support::archive::{
+    Archive, assert_prints, client, connect, put, status, stdout, until_archived,
+};
+use crate::support::cluster::{Cluster, Kind, Member};
+use crate::support::kv::Connection;
+use crate::support::store::{puts, until};
+use crate::support::{block_on, seed};
+
+const ROOT: &str = "--user=root:secret";
+
+/// Writes and deletes keys at every member until the result is dropped. Ignores errors.
+pub fn start_load(cluster: &Cluster, random: &mut SplitMix64) -> JoinSet<()> {
+    let writer = |member: &Member| {
+        let connection = Connection::new(&member.endpoint(), Duration::from_secs(1));
+        let mut random = SplitMix64::new(random.next());
+        async move {
+            loop {
+                let (first, len) = (random.below(200) as usize, 1 + random.below(4) as usize);
+                if random.one_in(5) {
+                    let key = format!("key{first:07}").into();
+                    let delete = pb::DeleteRangeRequest { key, ..Default::default() };
+                    let _ = connection.delete(delete).await;
+                } else {
+                    let value_bytes = random.below(300) as usize;
+                    let _ = connection.txn(puts(first..first + len, value_bytes, 0)).await;
+                }
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        }
+    };
+    cluster.members.iter().map(writer).collect()
+}
+
+/// Returns the revision of a linearizable read.
+pub async fn revision(cluster: &Cluster) -> i64 {
+    let read = client(cluster, "get none -w json").await;
+    stdout(read).parse::<serde_json::Value>().unwrap()["header"]["revision"].as_i64().unwrap()
+}
+
+/// Kills the leader, and starts it again once another member leads.
+pub async fn replace_leader(cluster: &mut Cluster) {
+    let leader = cluster.leader().await;
+    cluster.members[leader].kill();
+    cluster.leader().await;
+    cluster.members[leader].start();
+    cluster.wait_until_serving().await;
+}
+
+/// Kills leaders while they upload the writes of a load.
+pub async fn kill_uploaders(cluster: &mut Cluster, kills: usize, random: &mut SplitMix64) {
+    for _ in 0..kills {
+        until_archived(cluster, revision(cluster).await + 10 + random.below(30) as i64, "").await;
+        replace_leader(cluster).await;
+    }
+}
+
+/// Checks that the archive has one history without a gap, and compares `restores` random revisions
+/// and the newest one with the cluster. The load must have ended.
+pub async fn assert_restorable(
+    (archive, cluster): (&Archive, &Cluster),
+    restores: usize,
+    random: &mut SplitMix64,
+) {
+    until_archived(cluster, put(cluster, "last value").await, "").await;
+    let histories = archive.histories().await;
+    let [history] = &histories[..] else { panic!("{histories:?}") };
+    assert_eq!(history["gaps"], json!([]));
+    let [first, last] =
+        ["first", "last"].map(|end| history["ranges"][0][end]["revision"].as_i64().unwrap());
+    let original = connect(&cluster.members[cluster.leader().await]);
+    let hash = original.hash_kv(last).await.unwrap().hash;
+    let verified = format!("ok, revision {last}, hash {hash}\n");
+    assert_prints(&archive.command("verify").await, true, &[&verified]);
+
+    let earlier = (0..restores).map(|_| first + random.below((last - first) as u64) as i64);
+    for revision in earlier.chain([last]) {
+        let mut restored = Cluster::new(Kind::RaftKv, 1, &[]);
+        let flags = format!("--to-revision={revision} --bump-revision=0");
+        let output = archive.restore(&restored.members[0], &flags).await;
+        assert_prints(&output, true, &[&format!("at revision {revision} into")]);
+        restored.members[0].start();
+        restored.wait_until_serving().await;
+        let found = connect(&restored.members[0]).hash_kv(0).await.unwrap();
+        let expected = original.hash_kv(revision).await.unwrap().hash;
+        assert_eq!((found.header.unwrap().revision, found.hash), (revision, expected));
+    }
+}
+
+/// Returns the objects in a folder of the only history, in the order of their entries.
+pub fn objects(archive: &Path, folder: &str) -> Vec<PathBuf> {
+    let history = fs::read_dir(archive).unwrap().next().unwrap().unwrap().path();
+    let files = fs::read_dir(history.join(folder)).unwrap().map(|file| file.unwrap().path());
+    let mut files: Vec<_> = files.filter(|path| !path.to_string_lossy().contains('#')).collect();
+    files.sort();
+    files
+}
+
+fn unix_second() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs()
+}
+
+#[test]
+fn random_revisions_restore_to_the_clusters_hash_after_leader_kills() {
+    block_on(async {
+        let (folder, random) =
+            (tempfile::tempdir().unwrap(), &mut SplitMix64::new(seed("backup::directory")));
+        let archive = Archive::in_directory(folder.path());
+        let mut cluster = archive.start_cluster(3).await;
+        until_archived(&cluster, 1, "").await;
+        let load = start_load(&cluster, random);
+        kill_uploaders(&mut cluster, 2, random).await;
+        drop(load);
+        assert_restorable((&archive, &cluster), 2, random).await;
+    });
+}
+
+#[test]
+fn restored_cluster_keeps_users_refuses_old_tokens_and_begins_a_history() {
+    block_on(async {
+        let folder = tempfile::tempdir().unwrap();
+        let archive = Archive::in_directory(folder.path());
+        let mut cluster = archive.start_cluster(3).await;
+        until_archived(&cluster, 1, "").await;
+        for words in ["user add root:secret", "user grant-role root root", "auth enable"] {
+            stdout(client(&cluster, words).await);
+        }
+        let last = put(&cluster, &format!("{ROOT} key old")).await;
+        let token = connect(&cluster.members[0]).login("root", "secret").await.unwrap();
+        until_archived(&cluster, last, ROOT).await;
+        cluster.members.iter_mut().for_each(Member::kill);
+        let old = archive.histories().await.remove(0);
+
+        for member in &cluster.members {
+            assert_prints(&archive.restore(member, "").await, true, &["each of the 3 members"]);
+        }
+        cluster.members.iter_mut().for_each(Member::start);
+        for member in &cluster.members {
+            let connection = connect(member);
+            until("root logs in", async || connection.login("root", "secret").await.is_ok()).await;
+            let refused = connection.with_token(&token).hash_kv(0).await.unwrap_err();
+            assert_eq!(refused.message(), "etcdserver: invalid auth token");
+        }
+        assert_eq!(stdout(client(&cluster, &format!("{ROOT} get key")).await), "key\nold\n");
+        let bumped = put(&cluster, &format!("{ROOT} key new")).await;
+        assert_eq!(bumped, last + 1_000_000_001);
+        until_archived(&cluster, bumped, ROOT).await;
+
+        let histories = archive.histories().await;
+        assert!(histories.len() == 2 && histories.contains(&old), "{histories:?}");
+        let ends = [last, bumped].map(|revision| format!("ok, revision {revision},"));
+        assert_prints(&archive.command("verify").await, true, &[&ends[0], &ends[1]]);
+        let (member, name) = (&mut cluster.members[0], old["name"].as_str().unwrap());
+        member.kill();
+        let listed = ["--history", name, &format!("to revision {bumped} (")];
+        assert_prints(&archive.restore(member, "").await, false, &listed);
+        assert_prints(&archive.restore(member, "--history=other").await, false, &listed);
+        let chosen = archive.restore(member, &format!("--history={name}")).await;
+        assert_prints(&chosen, true, &[&format!("at revision {last} into")]);
+    });
+}
+
+#[test]
+fn absent_archive_is_reported_and_has_no_gap_after_its_return() {
+    block_on(async {
+        let folder = tempfile::tempdir().unwrap();
+        let [path, away] = ["archive", "away"].map(|name| folder.path().join(name));
+        fs::create_dir(&path).unwrap();
+        let archive = Archive::in_directory(&path);
+        let cluster = archive.start_cluster(1).await;
+        until_archived(&cluster, put(&cluster, "before 1").await, "").await;
+        assert_prints(&client(&cluster, "backup status").await, true, &["running"]);
+
+        fs::rename(&path, &away).unwrap();
+        put(&cluster, "meanwhile 2").await;
+        until("uploads fail", async || status(&cluster, "").await["state"] == "failing").await;
+        assert_prints(&client(&cluster, "backup status").await, false, &["failing", "error:"]);
+        assert_prints(&archive.command("list").await, false, &["check --backup-url"]);
+        assert!(!path.exists(), "the member has created the archive's directory");
+
+        fs::rename(&away, &path).unwrap();
+        assert_restorable((&archive, &cluster), 1, &mut SplitMix64::new(seed("backup::directory")))
+            .await;
+    });
+}
+
+#[test]
+fn missing_or_corrupt_object_fails_verify_and_restore() {
+    block_on(async {
+        let [folder, scratch] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let archive = Archive::in_directory(folder.path());
+        let mut cluster = archive.start_cluster(1).await;
+        for value in 0..4 {
+            until_archived(&cluster, put(&cluster, &format!("key {value}")).await, "").await;
+        }
+        let member = &mut cluster.members[0];
+        member.kill();
+        let verify = format!("verify --scratch-dir={}", scratch.path().display());
+        let segments = objects(folder.path(), "log");
+        let (segment, base) = (&segments[segments.len() - 2], &objects(folder.path(), "base")[0]);
+        for (object, if_missing) in [(segment, "an object is missing"), (base, "no base")] {
+            let whole = fs::read(object).unwrap();
+            let mut flipped = whole.clone();
+            flipped[whole.len() / 2] ^= 1;
+            let name = object.file_name().unwrap().to_str().unwrap();
+            for (content, fault) in [(Some(flipped), name), (None, if_missing)] {
+                content
+                    .map_or_else(|| fs::remove_file(object), |it| fs::write(object, it))
+                    .unwrap();
+                assert_prints(&archive.command(&verify).await, false, &[fault]);
+                assert_prints(&archive.restore(member, "").await, false, &[fault]);
+                assert!(!member.data_dir().exists());
+            }
+            fs::write(object, whole).unwrap();
+        }
+        let repaired = archive.command(&format!("{verify} -w json")).await;
+        assert_prints(&repaired, true, &[r#""revision":5"#]);
+        assert_eq!(fs::read_dir(scratch.path()).unwrap().count(), 0);
+    });
+}
+
+#[test]
+fn time_names_the_same_state_for_get_and_restore() {
+    block_on(async {
+        let folder = tempfile::tempdir().unwrap();
+        let archive = Archive::in_directory(folder.path());
+        let mut cluster = archive.start_cluster(1).await;
+        let old = put(&cluster, "key old").await;
+        until_archived(&cluster, old, "").await;
+        let second = unix_second() + 1;
+        until("the next second begins", async || unix_second() >= second).await;
+        until_archived(&cluster, put(&cluster, "key new").await, "").await;
+        let time = archive::format_time(second);
+        assert_eq!(stdout(client(&cluster, &format!("get key --at={time}")).await), "key\nold\n");
+
+        let (member, after_end) = (&mut cluster.members[0], unix_second() + 2);
+        member.kill();
+        let early = archive.restore(member, "--to-time=2020-01-01T00:00:00Z").await;
+        assert_prints(&early, false, &["before the oldest state"]);
+        until("the archive's end has passed", async || unix_second() >= after_end).await;
+        let late = format!("--to-time={}", archive::format_time(after_end));
+        let texts = ["before the requested time", &format!("at revision {} into", old + 1)];
+        assert_prints(&archive.restore(member, &late).await, true, &texts);
+        let restored = archive.restore(member, &format!("--to-time={time}")).await;
+        assert_prints(&restored, true, &[&format!("at revision {old} into")]);
+        member.start();
+        cluster.wait_until_serving().await;
+        assert_eq!(stdout(client(&cluster, "get key").await), "key\nold\n");
+    });
+}

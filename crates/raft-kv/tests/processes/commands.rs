@@ -1,0 +1,12 @@
+//! The command line and the playground.
+
+mod browsing;
+mod check_perf;
+mod command_line;
+mod etcd_names;
+mod export_import;
+mod failover;
+mod locks;
+mod mirror;
+pub mod playground;
+mod tutorial;

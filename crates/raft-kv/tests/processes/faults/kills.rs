@@ -1,0 +1,241 @@
+//! Kills and pauses members under load: no acknowledged write is lost, members agree, revisions
+//! never decrease, and the clients' history is linearizable.
+//!
+//! | variable | what |
+//! |---|---|
+//! | `RAFT_KV_LEADER_KILLS` | rounds in which the leader is killed, 3 |
+//! | `RAFT_KV_CLUSTER_KILLS` | rounds in which all members are killed at once, 1 |
+//! | `RAFT_KV_PAUSES` | rounds in which the leader is stopped and continued, 2 |
+//! | `RAFT_KV_SEED` | repeats the choices of a run; the timing is the machine's |
+//! | `RAFT_KV_MEMBERS=etcd` | etcd in the place of our members, to test the test |
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use proto::etcdserverpb as pb;
+use sim::check::linearizability::{self, Answer, Operation};
+use tokio::task::{JoinHandle, LocalSet};
+use tonic::{Status, TimeoutExpired};
+
+use crate::support::cluster::{Cluster, Kind, wait_until_member_serves};
+use crate::support::history::{Load, Recording};
+use crate::support::kv::{Connection, was_never_sent};
+use crate::support::{block_on, count_from_env, print_note, seed};
+
+/// Timeout after which a request counts as hanging.
+const ANSWER_LIMIT: Duration = Duration::from_secs(60);
+/// How long a leader is paused: longer than any election timeout.
+const PAUSE: Duration = Duration::from_secs(4);
+
+/// The outcome of one put of a key that only one writer uses.
+#[derive(Clone, Copy)]
+enum PutOutcome {
+    Done { revision: i64 },
+    Unknown,
+}
+
+/// Asserts that a put failed because of the fault itself, and did not wait for a timeout.
+fn assert_no_timeout(status: &Status) {
+    assert_ne!(status.message(), TimeoutExpired(()).to_string(), "a put hung");
+    // etcd reports a write that a leader change lost only at its request timeout.
+    if Kind::under_test() == Kind::RaftKv {
+        assert_ne!(status.message(), "etcdserver: request timed out");
+    }
+}
+
+/// Puts `key/0`, `key/1`, ... at the members in turn until told to stop.
+async fn write(load: Rc<Load>, endpoints: Vec<String>, writer: usize) -> Vec<(String, PutOutcome)> {
+    let connections: Vec<_> =
+        endpoints.iter().map(|endpoint| Connection::new(endpoint, ANSWER_LIMIT)).collect();
+    let mut outcomes = Vec::new();
+    let mut revision = 0;
+    while !load.stop.get() {
+        let n = outcomes.len();
+        let key = format!("writer-{writer}/{n:06}");
+        let put = pb::PutRequest {
+            key: key.clone().into(),
+            value: format!("{n}").into(),
+            ..Default::default()
+        };
+        let answer = connections[(n + writer) % connections.len()].put(put).await;
+        match answer {
+            Ok(answer) => {
+                let now = answer.header.expect("a put's answer has a header").revision;
+                assert!(now > revision, "{key} got revision {now} after {revision}");
+                revision = now;
+                outcomes.push((key, PutOutcome::Done { revision }));
+                load.acknowledged.set(load.acknowledged.get() + 1);
+            }
+            Err(status) => {
+                assert_no_timeout(&status);
+                if !was_never_sent(&status) {
+                    load.unknown.set(load.unknown.get() + 1);
+                }
+                outcomes.push((key, PutOutcome::Unknown));
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        }
+    }
+    outcomes
+}
+
+async fn everything(endpoint: &str, revision: i64, serializable: bool) -> pb::RangeResponse {
+    let connection = Connection::new(endpoint, Duration::from_secs(20));
+    let (key, range_end) = ("\0".into(), "\0".into());
+    let range = pb::RangeRequest { key, range_end, revision, serializable, ..Default::default() };
+    connection.range(range).await.unwrap()
+}
+
+/// Checks that all members hold the same data; returns it.
+async fn members_agree(cluster: &Cluster) -> pb::RangeResponse {
+    let endpoints = cluster.endpoints();
+    let first = everything(&endpoints[0], 0, false).await;
+    let revision = first.header.as_ref().unwrap().revision;
+    for endpoint in &endpoints {
+        // A linearizable read first: from then on the member has applied all.
+        everything(endpoint, 0, false).await;
+        let other = everything(endpoint, revision, true).await;
+        assert!(first.kvs == other.kvs, "{endpoint} holds other keys at revision {revision}");
+    }
+    first
+}
+
+/// Checks that every acknowledged put is there, once, and that the others have their value or are missing.
+fn nothing_lost(contents: &pb::RangeResponse, outcomes: &[(String, PutOutcome)]) {
+    let found: std::collections::BTreeMap<_, _> =
+        contents.kvs.iter().map(|kv| (kv.key.as_ref(), kv)).collect();
+    for (key, outcome) in outcomes {
+        let kv = found.get(key.as_bytes());
+        if let Some(kv) = kv {
+            let value = key.rsplit('/').next().unwrap().parse::<u64>().unwrap().to_string();
+            assert!(kv.value == value && kv.version == 1, "{key} holds {kv:?}");
+        }
+        if let PutOutcome::Done { revision } = outcome {
+            let kv = kv.unwrap_or_else(|| panic!("{key}, acknowledged at {revision}, is lost"));
+            assert_eq!(kv.mod_revision, *revision, "{key} moved");
+        }
+    }
+    assert!(found.len() <= outcomes.len(), "there are keys that nobody wrote");
+    let last = contents.header.as_ref().unwrap().revision;
+    assert!(contents.kvs.iter().all(|kv| kv.mod_revision <= last), "the revision went back");
+}
+
+#[test]
+fn acknowledged_writes_survive_killed_members() {
+    block_on(LocalSet::new().run_until(async {
+        let mut cluster = Cluster::start(Kind::under_test(), 3, &[]).await;
+        let load = Rc::new(Load::default());
+        let writers: Vec<JoinHandle<_>> = (0..4)
+            .map(|n| tokio::task::spawn_local(write(load.clone(), cluster.endpoints(), n)))
+            .collect();
+        for _ in 0..count_from_env("RAFT_KV_LEADER_KILLS", 3) {
+            load.progress(100).await;
+            let leader = cluster.leader().await;
+            cluster.members[leader].kill();
+            load.progress(100).await;
+            cluster.members[leader].start();
+            wait_until_member_serves(&mut cluster.members[leader]).await;
+        }
+        for _ in 0..count_from_env("RAFT_KV_CLUSTER_KILLS", 1) {
+            load.progress(100).await;
+            for member in &mut cluster.members {
+                member.kill();
+            }
+            for member in &mut cluster.members {
+                member.start();
+            }
+            cluster.wait_until_serving().await;
+        }
+        load.progress(100).await;
+        load.stop.set(true);
+        let mut outcomes = Vec::new();
+        for writer in writers {
+            outcomes.extend(writer.await.unwrap());
+        }
+        nothing_lost(&members_agree(&cluster).await, &outcomes);
+        print_note(format!(
+            "killed members: {} puts acknowledged, {} with unknown outcome",
+            load.acknowledged.get(),
+            load.unknown.get()
+        ));
+    }));
+}
+
+/// Pauses the leader for longer than an election takes. Requests wait there meanwhile, and reach a
+/// former leader when it continues.
+async fn pause_leader(cluster: &Cluster, load: &Load) {
+    let leader = cluster.leader().await;
+    cluster.members[leader].pause();
+    tokio::time::sleep(PAUSE).await;
+    cluster.members[leader].resume();
+    load.progress(500).await;
+}
+
+async fn kill_leader(cluster: &mut Cluster, load: &Load) {
+    let leader = cluster.leader().await;
+    cluster.members[leader].kill();
+    load.progress(100).await;
+    cluster.members[leader].start();
+    wait_until_member_serves(&mut cluster.members[leader]).await;
+}
+
+/// Records the history of random operations while leaders are paused and killed.
+async fn record_history(seed: u64) -> Vec<Operation> {
+    let mut cluster = Cluster::start(Kind::under_test(), 3, &[]).await;
+    // Longer than a pause: a request at a paused leader is answered after it.
+    let connection = |endpoint: &String| Connection::new(endpoint, 5 * PAUSE);
+    let connect = || cluster.endpoints().iter().map(connection).collect();
+    let recording = Recording::start(seed, 12, connect);
+    let load = Rc::clone(&recording.load);
+    load.progress(1000).await;
+    for _ in 0..count_from_env("RAFT_KV_PAUSES", 2) {
+        pause_leader(&cluster, &load).await;
+    }
+    for _ in 0..count_from_env("RAFT_KV_LEADER_KILLS", 3).div_ceil(3) {
+        kill_leader(&mut cluster, &load).await;
+    }
+    let history = recording.finish().await;
+    members_agree(&cluster).await;
+    history
+}
+
+#[test]
+fn histories_under_faults_are_linearizable() {
+    let seed = seed("faults::kills");
+    block_on(LocalSet::new().run_until(async move {
+        // A rare history has too many possible orders for the checker. Another one replaces it.
+        for _ in 0..3 {
+            let history = record_history(seed).await;
+            match linearizability::check(&history) {
+                Ok(report) => {
+                    print_note(format!("history: linearizable; {report:?}"));
+                    return a_stale_read_would_show(&history);
+                }
+                Err(why) if why.is_undecided() => print_note(format!("history: {why}")),
+                Err(why) => panic!("seed {seed}: {why}"),
+            }
+        }
+        panic!("seed {seed}: the checker could not decide any of three histories");
+    }));
+}
+
+/// Proves that the check can fail on this very history: the last read gets the answer of the first
+/// one of its key that had another answer.
+fn a_stale_read_would_show(history: &[Operation]) {
+    let mut history = history.to_vec();
+    let read = |operation: &Operation| match &operation.answer {
+        Some(Answer::Range(result, revision)) => Some((result.clone(), *revision)),
+        _ => None,
+    };
+    let last = history.iter().rposition(|operation| read(operation).is_some());
+    let last = last.expect("somebody read something");
+    let (new, revision) = read(&history[last]).expect("it was found so");
+    let is_older = |operation: &&Operation| {
+        operation.request == history[last].request
+            && operation.end.is_some_and(|end| end < history[last].call)
+    };
+    let mut older = history.iter().filter(is_older).filter_map(read);
+    let old = older.find(|(old, _)| *old != new).expect("the history is long enough");
+    history[last].answer = Some(Answer::Range(old.0, revision));
+    assert!(linearizability::check(&history).is_err(), "the check misses a stale read");
+}

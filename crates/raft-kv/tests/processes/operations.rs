@@ -1,0 +1,9 @@
+//! Running a member: its settings, its data directory, and the signals of its health.
+
+mod bad_input;
+mod config_file;
+mod console;
+mod data_dirs;
+pub mod health;
+pub mod monitoring;
+mod service_manager;

@@ -1,0 +1,160 @@
+//! The folder `member` of a data directory, as runbooks, etcd and earlier releases treat it.
+
+use std::process::Command;
+
+use crate::members::changes::{is_refused, run, succeeds};
+use crate::support::block_on;
+use crate::support::cluster::{Cluster, Kind, Member};
+
+/// Returns a stopped member that has the value `later`, and `saved` in its file `backup.db`.
+async fn backed_up() -> Cluster {
+    let mut cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+    let backup = cluster.members[0].folder.join("backup.db");
+    for words in ["put key saved", &format!("snapshot save {}", backup.display()), "put key later"]
+    {
+        succeeds(&cluster, words);
+    }
+    cluster.members[0].terminate();
+    cluster
+}
+
+/// Runs a script beside the member's directory `data`. `restore DIR` restores the backup.
+fn shell(member: &Member, script: &str) {
+    let mut flags = member.restore_flags();
+    flags.retain(|flag| !flag.starts_with("--data-dir"));
+    let restore = format!("\"$0\" snapshot restore backup.db {} --data-dir=$1", flags.join(" "));
+    let script = format!("restore() {{ {restore}; }}; {script}");
+    let mut command = Command::new("sh");
+    command.args(["-ec", &script, env!("CARGO_BIN_EXE_raft-kv")]).current_dir(&member.folder);
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{script}: {output:?}");
+}
+
+/// Converts `data` to the layout of release 53932d2a.
+const FLATTEN: &str = "rm data/member/snap; mv data/member/* data; rmdir data/member";
+
+/// Starts the member, reads the value, and stops it.
+async fn value(cluster: &mut Cluster) -> String {
+    cluster.members[0].start();
+    cluster.wait_until_serving().await;
+    let value = succeeds(cluster, "get key --print-value-only");
+    succeeds(cluster, "put key later");
+    cluster.members[0].terminate();
+    value.trim().to_owned()
+}
+
+#[test]
+fn runbooks_wipe_and_restore_through_the_member_folder() {
+    block_on(async {
+        let mut cluster = backed_up().await;
+        for (script, expected) in [
+            ("restore data", "saved"),
+            ("restore one; cp -r one/member data/", "saved"),
+            ("restore two; mv two/* data/", "saved"),
+            ("true", ""),
+        ] {
+            shell(&cluster.members[0], &format!("rm -r data/member; {script}"));
+            assert_eq!(value(&mut cluster).await, expected, "{script}");
+        }
+    });
+}
+
+#[test]
+fn running_member_leaves_a_directory_alone_that_replaces_its_own() {
+    block_on(async {
+        for script in [
+            "mv data/member old; mv new/member data/",
+            "mv data old; mv new data",
+            "rm -r data/member/*; cp -r new/member/* data/member",
+        ] {
+            let mut cluster = backed_up().await;
+            cluster.members[0].start();
+            cluster.wait_until_serving().await;
+            shell(&cluster.members[0], &format!("restore new; {script}"));
+            cluster.members[0].terminate();
+            assert_eq!(value(&mut cluster).await, "saved", "{script}");
+        }
+    });
+}
+
+#[test]
+fn restore_one_level_too_deep_is_refused() {
+    block_on(async {
+        let mut cluster = backed_up().await;
+        shell(
+            &cluster.members[0],
+            "rm -r data/member/*; restore new; cp -r new/member data/member",
+        );
+        is_refused(&mut cluster.members[0], "one level too deep").await;
+    });
+}
+
+#[test]
+fn two_sets_of_data_are_refused_with_commands_that_resolve_it() {
+    block_on(async {
+        let restored = format!("{FLATTEN}; restore new; mv new/member data/");
+        for (script, command, expected) in [
+            (&*restored, 0, "later"),
+            (&restored, 1, "saved"),
+            (&format!("{FLATTEN}; mkdir -p data/member/wal data/member/snap"), 0, "later"),
+            ("mkdir data/member/wal", 0, "later"),
+        ] {
+            let mut cluster = backed_up().await;
+            let member = &mut cluster.members[0];
+            shell(member, script);
+            is_refused(member, "two sets of data").await;
+            let (log, doctor) = (member.log(), format!("doctor {}", member.data_dir().display()));
+            assert!(run(&cluster, &doctor).unwrap_err().contains("two sets of data"));
+            let advice = log.lines().last().unwrap().split('`').nth(2 * command + 1).unwrap();
+            shell(&cluster.members[0], advice);
+            assert_eq!(value(&mut cluster).await, expected, "{script}");
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn etcd_exits_on_a_data_directory_of_either_layout() {
+    block_on(async {
+        let mut cluster = backed_up().await;
+        for script in ["true", FLATTEN] {
+            shell(&cluster.members[0], script);
+            assert_eq!(value(&mut cluster).await, "later");
+            let member = &mut cluster.members[0];
+            member.kind = Kind::Etcd;
+            member.start();
+            assert!(!member.ends().await.success());
+            member.kind = Kind::RaftKv;
+        }
+        assert_eq!(value(&mut cluster).await, "later");
+    });
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn no_put_is_acknowledged_after_a_failed_write() {
+    use crate::support::{archive::connect, store::put};
+    use rustix::process::{Pid, Resource, Rlimit, prlimit};
+    block_on(async {
+        let mut cluster = Cluster::new(Kind::RaftKv, 1, &[]);
+        cluster.members[0].wrapper =
+            ["sh", "-c", "trap '' XFSZ; exec \"$@\"", "sh"].map(String::from).into();
+        cluster.members[0].start();
+        cluster.wait_until_serving().await;
+        let member = &mut cluster.members[0];
+        // Writes beyond this offset of the log fail.
+        let limit = Rlimit { current: Some(1 << 20), maximum: Some(1 << 20) };
+        prlimit(Pid::from_raw(member.process_id() as i32), Resource::Fsize, limit).unwrap();
+        let (connection, mut acknowledged) = (connect(member), 0);
+        while put(&connection, &format!("key{acknowledged}"), 100_000).await.is_ok() {
+            acknowledged += 1;
+            assert!(acknowledged <= 10);
+        }
+        assert_eq!(member.ends().await.code(), Some(1));
+        assert!(member.log().contains("exiting after a disk failure"));
+        member.start();
+        cluster.wait_until_serving().await;
+        let keys = succeeds(&cluster, "get key --prefix --keys-only");
+        assert_eq!(keys.split_whitespace().count(), acknowledged);
+    });
+}

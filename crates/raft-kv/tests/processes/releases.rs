@@ -1,0 +1,4 @@
+//! The data and the members of earlier releases.
+
+mod released;
+mod upgrade;

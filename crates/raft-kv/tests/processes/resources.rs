@@ -1,0 +1,7 @@
+//! The limits of a member's memory, connections and space, and each client's share of them.
+
+mod heavy_use;
+mod limits;
+mod quotas;
+pub mod sharing;
+mod space;

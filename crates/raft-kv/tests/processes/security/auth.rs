@@ -1,0 +1,367 @@
+//! Users and roles at the members: tokens, streams, locks, joining, and secrets.
+
+use std::fs;
+
+use bytes::Bytes;
+use memchr::memmem;
+use prost::Message;
+use proto::etcdserverpb as pb;
+use proto::{v3electionpb, v3lockpb};
+use raft_kv_client::{Client, Options, Permission, PermissionType};
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tonic::{Code, Status, Streaming};
+
+use crate::security::tls::{replace, secured, start};
+use crate::support::block_on;
+use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT};
+use crate::support::kv::Connection;
+use crate::support::pki::{Ca, fields};
+use crate::support::store::until;
+
+const PASSWORD: &str = "correct-horse";
+const DENIED: &str = "etcdserver: permission denied";
+const NO_USER: &str = "etcdserver: user name is empty";
+const INVALID: &str = "etcdserver: invalid auth token";
+const OLD: &str = "etcdserver: revision of auth store is old";
+
+/// Enables authentication. The users `a` and `b` may read and write the keys with their prefix.
+async fn enable(root: &Client) {
+    until("the cluster supports users", async || root.role_add("root").await.is_ok()).await;
+    for name in ["root", "a", "b"] {
+        root.user_add(name, Some(PASSWORD)).await.unwrap();
+        if name != "root" {
+            root.role_add(name).await.unwrap();
+            grant(root, name, name).await;
+        }
+        root.user_grant_role(name, name).await.unwrap();
+    }
+    root.auth_enable().await.unwrap();
+}
+
+async fn grant(root: &Client, role: &str, prefix: &str) {
+    let (key, range_end) = (prefix.to_owned().into(), format!("{prefix}~").into());
+    let permission = Permission { perm_type: PermissionType::Readwrite.into(), key, range_end };
+    root.role_grant_permission(role, permission).await.unwrap();
+}
+
+/// Starts a cluster with authentication, and returns it with a client of root.
+async fn cluster(size: usize, flags: &[&str]) -> (Cluster, Client) {
+    let cluster = Cluster::start(Kind::RaftKv, size, &[&["--bcrypt-cost=4"], flags].concat()).await;
+    let root = root_of(&cluster);
+    enable(&root).await;
+    (cluster, root)
+}
+
+fn root_of(cluster: &Cluster) -> Client {
+    let options = Options::default().user("root", PASSWORD).request_timeout(START_LIMIT);
+    Client::with_options(cluster.endpoints(), options).unwrap()
+}
+
+fn connect(member: &Member) -> Connection {
+    Connection::new(&member.endpoint(), START_LIMIT)
+}
+
+async fn login(member: &Member, name: &str) -> Connection {
+    let connection = connect(member);
+    connection.with_token(&connection.login(name, PASSWORD).await.unwrap())
+}
+
+/// Returns `ok`, or the text of the error.
+fn text<T>(result: Result<T, Status>) -> String {
+    result.map_or_else(|status| status.message().to_owned(), |_| "ok".to_owned())
+}
+
+async fn put(connection: &Connection, key: &'static str) -> String {
+    text(connection.put(pb::PutRequest { key: key.into(), ..Default::default() }).await)
+}
+
+/// A stream of a method.
+struct Stream(UnboundedSender<Bytes>, Streaming<Bytes>);
+
+impl Stream {
+    async fn open(
+        connection: &Connection,
+        path: &str,
+        first: impl Message,
+    ) -> Result<Stream, Status> {
+        let (sender, messages) = unbounded_channel();
+        sender.send(first.encode_to_vec().into()).unwrap();
+        Ok(Stream(sender, connection.stream(path, messages).await?))
+    }
+
+    async fn next<M: Message + Default>(&mut self) -> Result<M, Status> {
+        Ok(M::decode(self.1.message().await?.expect("the stream is open")).unwrap())
+    }
+}
+
+const WATCH: &str = "/etcdserverpb.Watch/Watch";
+
+fn watch(key: &'static str) -> pb::WatchRequest {
+    let create = pb::WatchCreateRequest { key: key.into(), ..Default::default() };
+    pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) }
+}
+
+/// Lists the paths of all RPCs of a client port.
+pub fn all_rpcs() -> Vec<String> {
+    let mut paths = Vec::new();
+    for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../proto/proto")).unwrap() {
+        let text = fs::read_to_string(file.unwrap().path()).unwrap();
+        let (mut package, mut service) = ("", "");
+        for line in text.lines() {
+            match line.trim().split([' ', '(', ';']).collect::<Vec<_>>()[..] {
+                ["package", name, ..] => package = name,
+                ["service", name, ..] => service = name,
+                ["rpc", name, ..] => paths.push(format!("/{package}.{service}/{name}")),
+                _ => {}
+            }
+        }
+    }
+    paths
+}
+
+#[test]
+fn every_rpc_is_refused_without_a_user_and_administration_without_root() {
+    block_on(async {
+        let (cluster, _root) = cluster(1, &[]).await;
+        let (nobody, user) = (connect(&cluster.members[0]), login(&cluster.members[0], "a").await);
+        let (mut open, mut for_users) = (Vec::new(), Vec::new());
+        for path in all_rpcs().into_iter().filter(|it| it != WATCH && !it.contains("Health")) {
+            let name = path.rsplit('/').next().unwrap().to_owned();
+            match nobody.call(&path, Bytes::new()).await {
+                Err(status) if status.code() == Code::Unimplemented => continue,
+                Err(status) if status.message() == NO_USER => {}
+                _ => open.push(name.clone()),
+            }
+            if text(user.call(&path, Bytes::new()).await) != DENIED {
+                for_users.push(name);
+            }
+        }
+        open.sort();
+        for_users.sort();
+        assert_eq!(open, ["AuthStatus", "Authenticate"]);
+        assert_eq!(
+            for_users.join(" "),
+            "Alarm AuthStatus Authenticate Coverage DeleteRange LeaseGrant LeaseKeepAlive \
+             LeaseLeases LeaseRevoke LeaseTimeToLive MemberList Overview Proclaim Progress Put QuotaList Range \
+             RangeStream RatesList Resign RevisionAt Status Status Txn"
+        );
+    });
+}
+
+#[test]
+fn simple_token_works_at_every_member_and_after_restarts_until_the_password_changes() {
+    block_on(async {
+        let (mut cluster, root) = cluster(3, &["--log-level=debug"]).await;
+        let token = connect(&cluster.members[0]).login("a", PASSWORD).await.unwrap();
+        cluster.members.iter_mut().for_each(|member| member.kill());
+        cluster.members.iter_mut().for_each(Member::start);
+        for (member, prefix) in cluster.members.iter().zip(["x", "y", "z"]) {
+            let user = connect(member).with_token(&token);
+            until("the token works", async || put(&user, "a").await == "ok").await;
+            assert_eq!(put(&user, prefix).await, DENIED);
+            grant(&root, "a", prefix).await;
+            assert_eq!(put(&user, prefix).await, "ok");
+        }
+        root.user_change_password("a", "battery-staple").await.unwrap();
+        for member in &cluster.members {
+            let refused = put(&connect(member).with_token(&token), "a").await;
+            // A member that has not applied the change yet leaves the refusal to the log.
+            assert!([INVALID, OLD].contains(&&refused[..]), "{refused}");
+            for secret in [PASSWORD, "battery-staple", "$2a$", &token] {
+                assert!(!member.log().contains(secret), "{secret} is in the log");
+            }
+            for file in fs::read_dir(member.files_dir()).unwrap() {
+                let bytes = fs::read(file.unwrap().path()).unwrap_or_default();
+                assert!(memmem::find(&bytes, PASSWORD.as_bytes()).is_none());
+            }
+        }
+    });
+}
+
+#[test]
+fn user_logs_in_and_reads_the_status_without_a_quorum() {
+    block_on(async {
+        let (mut cluster, _root) = cluster(2, &[]).await;
+        let user = login(&cluster.members[0], "a").await;
+        cluster.members[1].kill();
+        let status = async |user: &Connection| -> pb::StatusResponse {
+            user.typed("/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await.unwrap()
+        };
+        until("the leader is gone", async || status(&user).await.leader == 0).await;
+        let errors = status(&login(&cluster.members[0], "b").await).await.errors;
+        assert_eq!(errors, ["etcdserver: no leader"]);
+    });
+}
+
+#[test]
+fn jwt_is_old_only_for_the_changed_user_and_ends_with_its_key() {
+    block_on(async {
+        let mut cluster = Cluster::new(Kind::RaftKv, 1, &["--bcrypt-cost=4"]);
+        let (member, key) = (&mut cluster.members[0], || rcgen::KeyPair::generate().unwrap());
+        let path = member.folder.join("jwt.key");
+        fs::write(&path, key().serialize_pem()).unwrap();
+        member
+            .flags
+            .push(format!("--auth-token=jwt,sign-method=ES384,priv-key={}", path.display()));
+        start(&mut cluster).await;
+        let (member, root) = (&cluster.members[0], root_of(&cluster));
+        enable(&root).await;
+        let (a, b) = (login(member, "a").await, login(member, "b").await);
+        grant(&root, "b", "x").await;
+        assert_eq!([put(&a, "a").await, put(&b, "b").await], ["ok", OLD]);
+        let grant = pb::LeaseGrantRequest { ttl: 60, id: 0 }.encode_to_vec().into();
+        assert_eq!(text(b.call("/etcdserverpb.Lease/LeaseGrant", grant).await), OLD);
+        replace(member, &[("jwt.key", key().serialize_pem().as_bytes())], ("reloaded JWT", 1))
+            .await;
+        assert_eq!(
+            [put(&a, "a").await, put(&login(member, "a").await, "a").await],
+            [INVALID, "ok"]
+        );
+    });
+}
+
+#[test]
+fn watchers_outlive_their_token_but_not_their_permission() {
+    block_on(async {
+        let key = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&key, "a shared secret").unwrap();
+        let flag =
+            format!("--auth-token=jwt,sign-method=HS256,ttl=4s,priv-key={}", key.path().display());
+        let (cluster, root) = cluster(1, &[&flag]).await;
+        let user = login(&cluster.members[0], "a").await;
+        let mut stream = Stream::open(&user, WATCH, watch("a1")).await.unwrap();
+        let reason = async |stream: &mut Stream| {
+            stream.next::<pb::WatchResponse>().await.unwrap().cancel_reason
+        };
+        assert_eq!(reason(&mut stream).await, "");
+        stream.0.send(watch("b").encode_to_vec().into()).unwrap();
+        assert_eq!(
+            reason(&mut stream).await,
+            format!("rpc error: code = PermissionDenied desc = {DENIED}")
+        );
+        until("the token expires", async || put(&user, "a2").await == INVALID).await;
+        stream.0.send(watch("a3").encode_to_vec().into()).unwrap();
+        assert_eq!(
+            reason(&mut stream).await,
+            format!("rpc error: code = Unauthenticated desc = {INVALID}")
+        );
+        grant(&root, "b", "x").await;
+        root.put("a1", "seen").await.unwrap();
+        assert_eq!(stream.next::<pb::WatchResponse>().await.unwrap().events.len(), 1);
+        root.user_revoke_role("a", "a").await.unwrap();
+        root.put("a1", "secret").await.unwrap();
+        assert_eq!(stream.next::<pb::WatchResponse>().await.unwrap_err().code(), Code::Unavailable);
+    });
+}
+
+#[test]
+fn locks_elections_and_leases_need_permission_for_their_keys() {
+    block_on(async {
+        let (cluster, root) = cluster(1, &[]).await;
+        let (a, b) = (login(&cluster.members[0], "a").await, login(&cluster.members[0], "b").await);
+        let call = async |by: &Connection, path, request: Vec<u8>| {
+            text(by.call(path, request.into()).await)
+        };
+        let grant = |id, ttl| pb::LeaseGrantRequest { id, ttl }.encode_to_vec();
+        assert_eq!(call(&a, "/etcdserverpb.Lease/LeaseGrant", grant(7, 600)).await, "ok");
+        let (name, key) = (Bytes::from("a"), Bytes::from("a/7"));
+        let leader = Some(v3electionpb::LeaderKey {
+            name: name.clone(),
+            key: key.clone(),
+            rev: 2,
+            lease: 7,
+        });
+        let of_name = v3electionpb::LeaderRequest { name: name.clone() }.encode_to_vec();
+        let range = pb::RangeRequest { key: key.clone(), ..Default::default() };
+        for (path, request) in [
+            ("/v3lockpb.Lock/Lock", v3lockpb::LockRequest { name, lease: 7 }.encode_to_vec()),
+            ("/v3electionpb.Election/Leader", of_name),
+            ("/etcdserverpb.KV/RangeStream", range.encode_to_vec()),
+            (
+                "/etcdserverpb.Lease/LeaseKeepAlive",
+                pb::LeaseKeepAliveRequest { id: 7 }.encode_to_vec(),
+            ),
+            (
+                "/etcdserverpb.Lease/LeaseTimeToLive",
+                pb::LeaseTimeToLiveRequest { id: 7, keys: true }.encode_to_vec(),
+            ),
+            ("/etcdserverpb.Lease/LeaseLeases", Vec::new()),
+            (
+                "/v3electionpb.Election/Resign",
+                v3electionpb::ResignRequest { leader }.encode_to_vec(),
+            ),
+            ("/v3lockpb.Lock/Unlock", v3lockpb::UnlockRequest { key }.encode_to_vec()),
+        ] {
+            let results = [call(&b, path, request.clone()).await, call(&a, path, request).await];
+            assert_eq!(results, [DENIED, "ok"], "{path}");
+        }
+        assert_eq!(call(&a, "/etcdserverpb.Lease/LeaseGrant", grant(8, 2)).await, "ok");
+        let leased =
+            a.put(pb::PutRequest { key: "a8".into(), lease: 8, ..Default::default() }).await;
+        assert!(leased.is_ok() || text(leased).contains("lease not found"));
+        until("the lease expires", async || root.get("a8").await.unwrap().kvs.is_empty()).await;
+    });
+}
+
+#[test]
+fn puts_and_known_passwords_are_served_while_logins_wait_for_bcrypt() {
+    block_on(async {
+        let (cluster, _root) = cluster(1, &[]).await;
+        let user = login(&cluster.members[0], "a").await;
+        // A hash of cost 20 takes a minute to check.
+        let hashed_password =
+            "JDJhJDIwJC4uLi4uLi4uLi4uLi4uLi4uLi4uLi4uLi4uLi4uLi4uLi4uLi4uLi4uLi4uLi4uLi4uLi4u"
+                .into();
+        let change = pb::AuthUserChangePasswordRequest {
+            name: "b".into(),
+            hashed_password,
+            ..Default::default()
+        };
+        let admin = login(&cluster.members[0], "root").await;
+        admin
+            .call("/etcdserverpb.Auth/UserChangePassword", change.encode_to_vec().into())
+            .await
+            .unwrap();
+        let mut logins = tokio::task::JoinSet::new();
+        for user in vec![user.clone(); 100] {
+            logins.spawn(async move { user.login("b", "wrong").await });
+        }
+        for _ in 0..20 {
+            assert_eq!(put(&user, "a").await, "ok");
+        }
+        // A password that was accepted before needs no bcrypt.
+        login(&cluster.members[0], "a").await;
+        assert!(logins.try_join_next().is_none());
+    });
+}
+
+#[test]
+fn join_needs_a_peer_certificate_once_authentication_is_enabled() {
+    block_on(async {
+        let (mut plain, _root) = cluster(1, &[]).await;
+        let join = format!("--join={}", plain.members[0].peer_url());
+        let refused = plain.add();
+        refused.start();
+        assert!(!refused.ends().await.success());
+        assert!(refused.log().contains("name peer URLs in --join"), "{}", refused.log());
+        refused.flags.push(join);
+        refused.start();
+        assert!(!refused.ends().await.success());
+        assert!(refused.log().contains("--join needs a peer certificate"), "{}", refused.log());
+
+        let ca = Ca::new();
+        let mut cluster = secured(&ca, 1, &["--bcrypt-cost=4", "--client-cert-auth"]);
+        start(&mut cluster).await;
+        let root = ca.sign(&fields("root", 2)).client(&cluster.members[0], "root");
+        enable(&root).await;
+        let join = format!("--join=127.0.0.1:{}", cluster.members[0].peer_port);
+        let joined = cluster.add();
+        ca.secure(joined, 101);
+        joined.flags.extend([join, "--client-cert-auth".to_owned()]);
+        joined.start();
+        joined.says("ready to serve", 0).await;
+        let user = ca.sign(&fields("a", 3)).client(joined, "a");
+        user.put("a", "v").await.unwrap();
+        assert_eq!(user.put("b", "v").await.unwrap_err().message(), DENIED);
+    });
+}
