@@ -1,6 +1,6 @@
 //! Continuous backup and snapshots, and the data that is restored from them.
 
-pub mod directory;
+mod directory;
 mod health;
 mod restored;
 #[cfg(feature = "s3")]
@@ -8,3 +8,38 @@ mod s3;
 mod snapshots;
 mod stores;
 mod undelete;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use splitmix64::SplitMix64;
+
+use crate::support::archive::until_archived;
+use crate::support::cluster::Cluster;
+use crate::support::command::revision;
+
+/// Kills the leader, and starts it again once another member leads.
+async fn replace_leader(cluster: &mut Cluster) {
+    let leader = cluster.leader().await;
+    cluster.members[leader].kill();
+    cluster.leader().await;
+    cluster.members[leader].start();
+    cluster.wait_until_serving().await;
+}
+
+/// Kills leaders while they upload the writes of a load.
+async fn kill_uploaders(cluster: &mut Cluster, kills: usize, random: &mut SplitMix64) {
+    for _ in 0..kills {
+        until_archived(cluster, revision(cluster).await + 10 + random.below(30) as i64, "").await;
+        replace_leader(cluster).await;
+    }
+}
+
+/// Returns the objects in a folder of the only history, in the order of their entries.
+fn objects(archive: &Path, folder: &str) -> Vec<PathBuf> {
+    let history = fs::read_dir(archive).unwrap().next().unwrap().unwrap().path();
+    let files = fs::read_dir(history.join(folder)).unwrap().map(|file| file.unwrap().path());
+    let mut files: Vec<_> = files.filter(|path| !path.to_string_lossy().contains('#')).collect();
+    files.sort();
+    files
+}

@@ -8,5 +8,5 @@ mod export_import;
 mod failover;
 mod locks;
 mod mirror;
-pub mod playground;
+mod playground;
 mod tutorial;

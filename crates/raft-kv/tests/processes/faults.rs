@@ -4,6 +4,6 @@ mod checkpoints;
 mod kills;
 mod lost_disk;
 mod pieces;
-pub mod repair;
+mod repair;
 mod slow_link;
 mod stall;

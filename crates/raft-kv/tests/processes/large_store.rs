@@ -5,7 +5,10 @@ mod corruption;
 mod held_views;
 mod long_reads;
 
+use std::cell::Cell;
 use std::path::PathBuf;
+use std::process::{Command, Output, Stdio};
+use std::time::Duration;
 
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
@@ -14,12 +17,13 @@ use proto::etcdserverpb::request_op::Request;
 use raft_kv_client::{Client, Event, Watch};
 use splitmix64::SplitMix64;
 
-use crate::operations::monitoring::sum;
-use crate::support::archive::{
-    Archive, assert_prints, client, connect, put, stdout, until_archived,
+use crate::support::archive::{Archive, until_archived};
+use crate::support::cluster::{
+    Cluster, Kind, Member, connect, peak_memory, wait_until_member_serves,
 };
-use crate::support::cluster::{Cluster, Kind, Member, wait_until_member_serves};
+use crate::support::command::{assert_prints, client, put, stdout};
 use crate::support::kv::{Connection, status};
+use crate::support::reports::sum;
 use crate::support::store::{all_keys, delete_and_compact, op, until};
 use crate::support::{block_on, print_note, run_alone};
 
@@ -206,7 +210,7 @@ async fn use_everything(data: Data, limit: &str, program: Option<PathBuf>) -> us
     assert!(stdout(client(&cluster, "find -v <0000777>").await).contains("key0000777"));
 
     let (file, endpoint) = (folder.path().join("snapshot.db"), cluster.members[0].endpoint());
-    let meter = commands::Meter::new(program.clone());
+    let meter = Meter::new(program.clone());
     let run = async |words: String| meter.run(&words).await;
     stdout(run(format!("snapshot save {} --endpoints={endpoint}", file.display())).await);
     delete_and_compact(&connect(&cluster.members[0]), "key0000500", "kez").await;
@@ -276,4 +280,36 @@ fn archive_beyond_the_cache_of_its_commands_is_verified_restored_and_undeleted()
         cluster.wait_until_serving().await;
         data.assert_ranges(&connect(&cluster.members[0])).await;
     });
+}
+
+/// Runs commands, and keeps the highest peak of memory.
+struct Meter {
+    program: PathBuf,
+    peak: Cell<usize>,
+}
+
+impl Meter {
+    fn new(program: Option<PathBuf>) -> Meter {
+        let program = program.unwrap_or(env!("CARGO_BIN_EXE_raft-kv").into());
+        Meter { program, peak: Cell::new(0) }
+    }
+
+    async fn run(&self, words: &str) -> Output {
+        let mut command = Command::new(&self.program);
+        command.args(words.split_whitespace()).stdin(Stdio::null());
+        let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let (id, mut peak) = (child.id(), 0);
+        let output = tokio::task::spawn_blocking(|| child.wait_with_output().unwrap());
+        while !output.is_finished() {
+            peak = peak_memory(id).unwrap_or(peak);
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        self.note(words.split(['/', '-']).next().unwrap().trim(), peak);
+        output.await.unwrap()
+    }
+
+    fn note(&self, what: &str, peak: usize) {
+        print_note(format_args!("{what}: peak {} MiB", peak / MIB));
+        self.peak.set(self.peak.get().max(peak));
+    }
 }

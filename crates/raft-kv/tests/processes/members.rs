@@ -1,9 +1,9 @@
 //! Members find each other, join, move and leave.
 
 mod agreement;
-pub mod changes;
+mod changes;
 mod discovery;
-pub mod draining;
+mod draining;
 mod first_start;
 mod joining;
 mod members_file;

@@ -4,6 +4,6 @@ mod bad_input;
 mod config_file;
 mod console;
 mod data_dirs;
-pub mod health;
-pub mod monitoring;
+mod health;
+mod monitoring;
 mod service_manager;

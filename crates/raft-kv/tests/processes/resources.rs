@@ -3,5 +3,5 @@
 mod heavy_use;
 mod limits;
 mod quotas;
-pub mod sharing;
+mod sharing;
 mod space;

@@ -305,7 +305,7 @@ fn watcher_that_keeps_up_gets_one_revision_in_each_response() {
         watch.send("POST /v3/watch", json!({"create_request": {"key": base64("key")}}));
         assert_eq!((watch.status(), &watch.line()["result"]["created"]), (200, &json!(true)));
         let (client, mut puts) =
-            (crate::support::archive::connect(&cluster.members[0]), tokio::task::JoinSet::new());
+            (crate::support::cluster::connect(&cluster.members[0]), tokio::task::JoinSet::new());
         for client in std::iter::repeat_n(client, 100) {
             puts.spawn(async move { crate::support::store::put(&client, "key", 1).await.unwrap() });
         }

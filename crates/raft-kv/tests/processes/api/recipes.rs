@@ -8,9 +8,8 @@ use std::cell::RefCell;
 use raft_kv_client::{Client, Error, Get, Options, Put};
 use tokio::time::timeout;
 
-use crate::support::archive::connect;
 use crate::support::block_on;
-use crate::support::cluster::{Cluster, Kind, START_LIMIT};
+use crate::support::cluster::{Cluster, Kind, START_LIMIT, connect};
 use crate::support::store::{load, until};
 
 #[test]

@@ -1,110 +1,19 @@
 //! Continuous backup to a directory, and the commands that list, verify and restore it.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use proto::etcdserverpb as pb;
-use serde_json::json;
 use splitmix64::SplitMix64;
-use tokio::task::JoinSet;
 
-use crate::support::archive::{
-    Archive, assert_prints, client, connect, put, status, stdout, until_archived,
-};
-use crate::support::cluster::{Cluster, Kind, Member};
-use crate::support::kv::Connection;
-use crate::support::store::{puts, until};
+use super::{kill_uploaders, objects};
+use crate::support::archive::{Archive, assert_restorable, status, until_archived};
+use crate::support::cluster::{Member, connect};
+use crate::support::command::{assert_prints, client, put, stdout};
+use crate::support::store::until;
+use crate::support::writers::start_load;
 use crate::support::{block_on, seed};
 
 const ROOT: &str = "--user=root:secret";
-
-/// Writes and deletes keys at every member until the result is dropped. Ignores errors.
-pub fn start_load(cluster: &Cluster, random: &mut SplitMix64) -> JoinSet<()> {
-    let writer = |member: &Member| {
-        let connection = Connection::new(&member.endpoint(), Duration::from_secs(1));
-        let mut random = SplitMix64::new(random.next());
-        async move {
-            loop {
-                let (first, len) = (random.below(200) as usize, 1 + random.below(4) as usize);
-                if random.one_in(5) {
-                    let key = format!("key{first:07}").into();
-                    let delete = pb::DeleteRangeRequest { key, ..Default::default() };
-                    let _ = connection.delete(delete).await;
-                } else {
-                    let value_bytes = random.below(300) as usize;
-                    let _ = connection.txn(puts(first..first + len, value_bytes, 0)).await;
-                }
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        }
-    };
-    cluster.members.iter().map(writer).collect()
-}
-
-/// Returns the revision of a linearizable read.
-pub async fn revision(cluster: &Cluster) -> i64 {
-    let read = client(cluster, "get none -w json").await;
-    stdout(read).parse::<serde_json::Value>().unwrap()["header"]["revision"].as_i64().unwrap()
-}
-
-/// Kills the leader, and starts it again once another member leads.
-pub async fn replace_leader(cluster: &mut Cluster) {
-    let leader = cluster.leader().await;
-    cluster.members[leader].kill();
-    cluster.leader().await;
-    cluster.members[leader].start();
-    cluster.wait_until_serving().await;
-}
-
-/// Kills leaders while they upload the writes of a load.
-pub async fn kill_uploaders(cluster: &mut Cluster, kills: usize, random: &mut SplitMix64) {
-    for _ in 0..kills {
-        until_archived(cluster, revision(cluster).await + 10 + random.below(30) as i64, "").await;
-        replace_leader(cluster).await;
-    }
-}
-
-/// Checks that the archive has one history without a gap, and compares `restores` random revisions
-/// and the newest one with the cluster. The load must have ended.
-pub async fn assert_restorable(
-    (archive, cluster): (&Archive, &Cluster),
-    restores: usize,
-    random: &mut SplitMix64,
-) {
-    until_archived(cluster, put(cluster, "last value").await, "").await;
-    let histories = archive.histories().await;
-    let [history] = &histories[..] else { panic!("{histories:?}") };
-    assert_eq!(history["gaps"], json!([]));
-    let [first, last] =
-        ["first", "last"].map(|end| history["ranges"][0][end]["revision"].as_i64().unwrap());
-    let original = connect(&cluster.members[cluster.leader().await]);
-    let hash = original.hash_kv(last).await.unwrap().hash;
-    let verified = format!("ok, revision {last}, hash {hash}\n");
-    assert_prints(&archive.command("verify").await, true, &[&verified]);
-
-    let earlier = (0..restores).map(|_| first + random.below((last - first) as u64) as i64);
-    for revision in earlier.chain([last]) {
-        let mut restored = Cluster::new(Kind::RaftKv, 1, &[]);
-        let flags = format!("--to-revision={revision} --bump-revision=0");
-        let output = archive.restore(&restored.members[0], &flags).await;
-        assert_prints(&output, true, &[&format!("at revision {revision} into")]);
-        restored.members[0].start();
-        restored.wait_until_serving().await;
-        let found = connect(&restored.members[0]).hash_kv(0).await.unwrap();
-        let expected = original.hash_kv(revision).await.unwrap().hash;
-        assert_eq!((found.header.unwrap().revision, found.hash), (revision, expected));
-    }
-}
-
-/// Returns the objects in a folder of the only history, in the order of their entries.
-pub fn objects(archive: &Path, folder: &str) -> Vec<PathBuf> {
-    let history = fs::read_dir(archive).unwrap().next().unwrap().unwrap().path();
-    let files = fs::read_dir(history.join(folder)).unwrap().map(|file| file.unwrap().path());
-    let mut files: Vec<_> = files.filter(|path| !path.to_string_lossy().contains('#')).collect();
-    files.sort();
-    files
-}
 
 fn unix_second() -> u64 {
     SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs()

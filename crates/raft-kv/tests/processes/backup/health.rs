@@ -3,12 +3,11 @@
 use std::fs;
 use std::os::unix::fs::FileExt as _;
 
-use crate::backup::directory::objects;
-use crate::support::archive::{
-    Archive, assert_prints, client, connect, put, status, stdout, until_archived,
-};
+use super::objects;
+use crate::support::archive::{Archive, status, until_archived};
 use crate::support::block_on;
-use crate::support::cluster::{Cluster, Kind, Member};
+use crate::support::cluster::{Cluster, Kind, Member, connect};
+use crate::support::command::{assert_prints, client, put, stdout};
 use crate::support::store::until;
 
 async fn restart_with(cluster: &mut Cluster, nth: usize, flag: &str) {

@@ -7,10 +7,11 @@ use std::process::Command;
 
 use proto::etcdserverpb as pb;
 
-use crate::backup::directory::replace_leader;
-use crate::support::archive::{Archive, client, connect, stdout, until_archived};
+use super::replace_leader;
+use crate::support::archive::{Archive, until_archived};
 use crate::support::block_on;
-use crate::support::cluster::{Cluster, Kind, Member, wait_until_member_serves};
+use crate::support::cluster::{Cluster, Kind, Member, connect, wait_until_member_serves};
+use crate::support::command::{client, stdout};
 use crate::support::store::{all_keys, put, until};
 
 /// Replaces the data directory of a member with `raft-kv WORDS`, and starts the member.
@@ -186,7 +187,7 @@ fn second_restore_of_the_same_state_wins_over_a_member_of_the_first() {
         let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
         let file = cluster.folder().join("snapshot").display().to_string();
         stdout(
-            crate::support::archive::run(
+            crate::support::command::run(
                 &[],
                 &format!("--endpoints={} snapshot save {file}", cluster.endpoints()[0]),
             )

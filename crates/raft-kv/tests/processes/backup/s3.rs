@@ -7,9 +7,10 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use md5::{Digest as _, Md5};
 use serde_json::json;
 
-use crate::support::archive::{Archive, assert_prints, put, status, until_archived};
+use crate::support::archive::{Archive, status, until_archived};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind};
+use crate::support::command::{assert_prints, put};
 use crate::support::s3::{MockS3, Response, SECRET, listed_object, listing};
 use crate::support::store::until;
 

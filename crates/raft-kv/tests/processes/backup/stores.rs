@@ -13,14 +13,12 @@ use serde_json::json;
 use splitmix64::SplitMix64;
 use tempfile::TempDir;
 
-use crate::backup::directory::{
-    assert_restorable, kill_uploaders, replace_leader, revision, start_load,
-};
-use crate::support::archive::{
-    Archive, assert_prints, client, connect, put, status, until_archived,
-};
-use crate::support::cluster::{Cluster, START_LIMIT, free_port};
+use super::{kill_uploaders, replace_leader};
+use crate::support::archive::{Archive, assert_restorable, status, until_archived};
+use crate::support::cluster::{Cluster, START_LIMIT, connect, free_port};
+use crate::support::command::{assert_prints, client, put, revision};
 use crate::support::store::until;
+use crate::support::writers::start_load;
 use crate::support::{block_on, seed};
 
 const KEYS: (&str, &str) = ("tester", "secret-of-the-test");

@@ -5,11 +5,10 @@ use std::time::UNIX_EPOCH;
 
 use rustix::process::Signal;
 
-use crate::support::archive::{
-    Archive, assert_prints, client, connect, put, stdout, until_archived,
-};
+use crate::support::archive::{Archive, until_archived};
 use crate::support::block_on;
-use crate::support::cluster::{Cluster, Kind};
+use crate::support::cluster::{Cluster, Kind, connect};
+use crate::support::command::{assert_prints, client, put, stdout};
 use crate::support::running::Running;
 use crate::support::store::{self, grant, load, until};
 use crate::support::terminal::Terminal;

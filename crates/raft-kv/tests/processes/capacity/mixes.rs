@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 
 use super::{LIMIT, MIB, path_from, start};
-use crate::support::archive::connect;
+use crate::support::cluster::connect;
 use crate::support::http1::base64;
 use crate::support::pki::{Ca, fields};
 use crate::support::store::{grant, load, put, until};
@@ -236,9 +236,9 @@ fn memory_stays_below_its_limit_with_3000_tls_clients() {
     run_alone(async {
         raise_open_file_limit();
         let ca = Ca::new();
-        let mut cluster = crate::security::tls::secured(&ca, 1, &["--memory-limit=512MiB"]);
+        let mut cluster = crate::support::pki::secured(&ca, 1, &["--memory-limit=512MiB"]);
         cluster.members[0].program = Some(path_from("RAFT_KV_BINARY"));
-        crate::security::tls::start(&mut cluster).await;
+        crate::support::pki::start(&mut cluster).await;
         let (member, leaf) = (&cluster.members[0], ca.sign(&fields("client", 1)));
         let (first, mut clients) = (leaf.client(member, "client"), Vec::new());
         for number in 0..10_000 {

@@ -4,9 +4,9 @@ use raft_kv_client::keys_api::{HistoryRequest, ListRequest};
 use raft_kv_client::{Client, Put, Txn};
 use serde_json::json;
 
-use crate::support::archive::{assert_prints, client};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind};
+use crate::support::command::{assert_prints, client};
 use crate::support::http1::{Http, base64};
 
 async fn printed(cluster: &Cluster, words: &str) -> String {

@@ -5,9 +5,9 @@ use std::os::unix::process::ExitStatusExt;
 use raft_kv_client::{Client, Get};
 use rustix::process::Signal;
 
-use crate::support::archive::{assert_prints, client};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind};
+use crate::support::command::{assert_prints, client};
 use crate::support::running::Running;
 use crate::support::store::until;
 

@@ -5,9 +5,9 @@ use std::process::{Command, Output};
 
 use tempfile::TempDir;
 
-use crate::support::archive::{assert_prints, stdout};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, wait_until_member_serves};
+use crate::support::command::{assert_prints, stdout};
 
 /// Creates a directory with the three links.
 fn links() -> TempDir {

@@ -5,9 +5,9 @@ use std::fs;
 use rustix::process::Signal;
 use tempfile::NamedTempFile;
 
-use crate::support::archive::{assert_prints, client, connect, put, stdout};
 use crate::support::block_on;
-use crate::support::cluster::{Cluster, Kind};
+use crate::support::cluster::{Cluster, Kind, connect};
+use crate::support::command::{assert_prints, client, put, stdout};
 use crate::support::running::Running;
 use crate::support::store::{self, grant, load, until};
 

@@ -8,9 +8,9 @@ use raft_kv_client::{
 };
 use rustix::process::Signal;
 
-use crate::support::archive::{assert_prints, client, connect, stdout};
 use crate::support::block_on;
-use crate::support::cluster::{Cluster, Kind, START_LIMIT};
+use crate::support::cluster::{Cluster, Kind, START_LIMIT, connect};
+use crate::support::command::{assert_prints, client, stdout};
 use crate::support::http1::Http;
 use crate::support::pki::{Ca, fields};
 use crate::support::running::Running;

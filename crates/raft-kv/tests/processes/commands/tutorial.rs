@@ -12,7 +12,7 @@ use std::process::{Child, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
-use crate::commands::playground::{data_dir, playground};
+use crate::support::playground::{data_dir, playground};
 
 const TUTORIAL: &str = include_str!("../../../../../docs/tutorial.md");
 const PROMPT: &str = "raft-kv> ";

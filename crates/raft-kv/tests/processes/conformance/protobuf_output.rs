@@ -7,8 +7,7 @@ use std::process::{Command, Stdio};
 use prost::Message;
 use proto::etcdserverpb::MemberAddResponse;
 
-use crate::support::archive::connect;
-use crate::support::cluster::{Cluster, Kind, wait_until_member_serves};
+use crate::support::cluster::{Cluster, Kind, connect, wait_until_member_serves};
 use crate::support::store::grant;
 use crate::support::{block_on, peer};
 

@@ -8,7 +8,7 @@ use super::drill::{DNS_DELAY, Drill};
 use super::load::BALLAST_BYTES_PER_SECOND;
 use super::settings::MACHINES;
 use super::truth::{Fault, Injection};
-use crate::faults::repair::damage;
+use crate::support::files::damage;
 
 const SLOW_LINK_BYTES_PER_SECOND: u64 = 1_000_000;
 /// Offsets of a skewed clock, in seconds. Certificates are valid at all of them.

@@ -6,7 +6,7 @@
 //! | `RAFT_KV_DAMAGES` | number of damaged places, 8 |
 //! | `RAFT_KV_SEED` | repeats the choices of a run |
 
-use std::fs::{File, OpenOptions};
+use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
@@ -17,12 +17,12 @@ use proto::etcdserverpb as pb;
 use splitmix64::SplitMix64;
 
 use crate::support::cluster::{Cluster, Kind, START_LIMIT, wait_until_member_serves};
+use crate::support::files::{SECTOR, damage};
 use crate::support::kv::Connection;
 use crate::support::store::until;
 use crate::support::{block_on, count_from_env, run_alone, seed};
 
 const WAITING: &str = "waiting for a member that has the corrupt data";
-const SECTOR: usize = 512;
 /// Length of the values, in bytes.
 const VALUE_BYTES: usize = 256 << 10;
 /// Number of the first puts: enough for a checkpoint.
@@ -40,42 +40,6 @@ async fn hash(endpoint: &str, revision: i64) -> u32 {
     // A linearizable read first: then the member has applied the revision.
     connection.range(pb::RangeRequest { key: "key".into(), ..Default::default() }).await.unwrap();
     connection.hash_kv(revision).await.unwrap().hash
-}
-
-/// Changes a sector that was written. Returns what it did.
-pub fn damage(dir: &Path, rng: &mut SplitMix64) -> String {
-    loop {
-        let entries = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-        let mut files: Vec<_> =
-            entries.filter(|path| path.is_file() && !path.ends_with("LOCK")).collect();
-        files.sort();
-        let path = rng.pick(&files);
-        let file: File = OpenOptions::new().read(true).write(true).open(path).unwrap();
-        let len = file.metadata().unwrap().len();
-        let at = rng.below(len.div_ceil(SECTOR as u64).max(1)) * SECTOR as u64;
-        let mut sector = vec![0; SECTOR.min((len - at) as usize)];
-        file.read_exact_at(&mut sector, at).unwrap();
-        if sector.iter().all(|byte| *byte == 0) {
-            continue;
-        }
-        let what = match rng.below(3) {
-            0 => {
-                let byte = rng.below(sector.len() as u64) as usize;
-                sector[byte] ^= 1 << rng.below(8);
-                "a flipped bit"
-            }
-            1 => {
-                sector.fill(0);
-                "zeros"
-            }
-            _ => {
-                sector.iter_mut().for_each(|byte| *byte = rng.next() as u8);
-                "noise"
-            }
-        };
-        file.write_all_at(&sector, at).unwrap();
-        return format!("{what} at {at} of {}", path.file_name().unwrap().display());
-    }
 }
 
 fn output_of(command: &str, dir: &Path) -> Output {

@@ -2,11 +2,12 @@
 
 use tonic::Code;
 
-use super::site::{Site, put};
-use super::switchover::{give_credentials, restore};
-use crate::support::archive::{Archive, assert_prints, stdout};
+use super::{give_credentials, restore};
+use crate::support::archive::Archive;
 use crate::support::block_on;
 use crate::support::cluster::Kind;
+use crate::support::command::{assert_prints, stdout};
+use crate::support::site::{Site, put};
 use crate::support::store::until;
 
 #[test]

@@ -7,13 +7,13 @@ use proto::health::{HealthCheckRequest, HealthCheckResponse};
 use raft_kv_client::{Code, Options};
 use tokio::sync::mpsc::unbounded_channel;
 
+use super::create_watch;
 use super::proxy::{FREEZE, Proxy};
-use super::relay::create_watch;
-use super::site::RELAY;
-use crate::support::archive::{assert_prints, client, connect};
 use crate::support::block_on;
-use crate::support::cluster::{Cluster, Kind};
+use crate::support::cluster::{Cluster, Kind, connect};
+use crate::support::command::{assert_prints, client};
 use crate::support::kv::Connection;
+use crate::support::site::RELAY;
 use crate::support::store::{self, until};
 
 /// Starts a source, a proxy, and a relay that reaches the source through that proxy.

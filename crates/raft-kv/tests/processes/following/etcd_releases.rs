@@ -1,24 +1,17 @@
 //! A relay in front of each supported release of etcd.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use prost::Message as _;
 use proto::etcdserverpb as pb;
 use raft_kv_client::{Code, Lock, Watch};
 use tokio::sync::mpsc::unbounded_channel;
 
-use super::logins::check_tokens;
-use super::relay::create_watch;
-use super::site::{PASSWORD, RELAY, Site, assert_delivers, put};
+use super::{check_tokens, create_watch, programs};
 use crate::support::cluster::Kind;
+use crate::support::site::{PASSWORD, RELAY, Site, assert_delivers, put};
 use crate::support::store::until;
-use crate::support::{block_on, peer, print_note};
-
-/// Returns the programs of etcd 3.4 to 3.7.
-pub fn programs() -> Vec<PathBuf> {
-    let old = std::env::var("RAFT_KV_OLD_ETCD").expect("RAFT_KV_OLD_ETCD is set");
-    old.lines().map(PathBuf::from).chain([peer::program().to_owned()]).collect()
-}
+use crate::support::{block_on, print_note};
 
 fn with_each_release(check: impl AsyncFn(Option<&Path>)) {
     for program in programs() {

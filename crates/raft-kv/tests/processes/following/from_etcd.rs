@@ -9,12 +9,11 @@ use splitmix64::SplitMix64;
 use store::{Command, Outcome, Revision};
 use tokio::task::LocalSet;
 
-use super::etcd_releases::programs;
-use super::relay::check_rights;
-use super::site::{RELAY, Site, assert_delivers, put};
-use crate::support::archive::{assert_prints, run, stdout};
+use super::{check_rights, programs};
 use crate::support::cluster::Kind;
+use crate::support::command::{assert_prints, run, stdout};
 use crate::support::history::Recording;
+use crate::support::site::{RELAY, Site, assert_delivers, put};
 use crate::support::store::until;
 use crate::support::{block_on, count_from_env, peer, print_note, seed};
 

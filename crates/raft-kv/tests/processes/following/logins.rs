@@ -1,46 +1,12 @@
 //! Logins at a relay, and the places at which their tokens work.
 
-use proto::keys::ListRequest;
 use raft_kv_client::Code;
 
-use super::site::{PASSWORD, RELAY, Site};
+use super::{check_tokens, codes};
 use crate::support::block_on;
 use crate::support::cluster::Kind;
-use crate::support::kv::Connection;
-use crate::support::store::{self, until};
-
-/// Returns the codes of a put, which is relayed, and of calls that a relay serves itself: one for any
-/// user, one that reads keys, and one for root.
-async fn codes(connection: &Connection, token: &str) -> [Code; 4] {
-    let user = connection.with_token(token);
-    let list = ListRequest { prefix: "key".into(), serializable: true, ..Default::default() };
-    [
-        store::put(&user, "key-a", 1).await,
-        user.typed("/etcdserverpb.Cluster/MemberList", &()).await,
-        user.typed("/raftkv.keys.v1.Keys/List", &list).await,
-        user.typed("/raftkv.follow.v1.Follow/Status", &()).await,
-    ]
-    .map(|result| result.map_or_else(|status| status.code(), |()| Code::Ok))
-}
-
-/// Checks the tokens of logins at a relay and at its source, at both of them.
-pub async fn check_tokens(source: &Site, own: &Site) {
-    use Code::{Ok, PermissionDenied, Unauthenticated};
-    let [theirs, relay] = [source, own].map(|site| site.connections("alice").remove(0));
-    let relayed = relay.login("bob", PASSWORD).await.unwrap();
-    store::put(&theirs.with_token(&relayed), "key-a", 1).await.unwrap();
-    assert_eq!(codes(&relay, &relayed).await, [Ok, Ok, Ok, PermissionDenied]);
-
-    // This relay knows no more of a login at another relay than of these.
-    let direct = theirs.login("bob", PASSWORD).await.unwrap();
-    assert_eq!(codes(&relay, &direct).await, [Ok, Ok, Unauthenticated, PermissionDenied]);
-    assert_eq!(codes(&relay, &theirs.login("root", PASSWORD).await.unwrap()).await, [Ok; 4]);
-    assert_eq!(codes(&relay, "forged").await, [Unauthenticated; 4]);
-
-    own.succeeds("follow promote --yes").await;
-    assert_eq!(codes(&relay, &relayed).await, [Ok, Ok, Ok, PermissionDenied]);
-    assert_eq!(codes(&relay, &direct).await, [Unauthenticated; 4]);
-}
+use crate::support::site::{PASSWORD, RELAY, Site};
+use crate::support::store::until;
 
 #[test]
 #[ignore = "needs Go"]

@@ -3,11 +3,11 @@
 use raft_kv_client::{Put, Txn};
 use std::time::Duration;
 
-use super::site::{RELAY, Site, put};
-use crate::support::archive::{assert_prints, stdout};
 use crate::support::block_on;
 use crate::support::cluster::Kind;
+use crate::support::command::{assert_prints, stdout};
 use crate::support::pki::{Ca, fields};
+use crate::support::site::{RELAY, Site, put};
 
 const DRY_RUN: &str = "follow promote --dry-run";
 

@@ -5,81 +5,18 @@ use std::path::Path;
 use bytes::Bytes;
 use prost::Message as _;
 use proto::etcdserverpb as pb;
-use proto::etcdserverpb::watch_request::RequestUnion;
-use proto::keys::ListRequest;
 use raft_kv_client::{Code, Put, Watch};
 use tokio::sync::mpsc::unbounded_channel;
 
-use super::site::{PASSWORD, RELAY, Site, put};
-use crate::operations::monitoring::sum;
-use crate::security::audit::records_until;
-use crate::support::archive::{assert_prints, client, run, stdout};
+use super::{browses, check_rights, create_watch};
 use crate::support::cluster::{Cluster, Kind};
+use crate::support::command::{assert_prints, client, run, stdout};
 use crate::support::http1::Http;
 use crate::support::kv::Connection;
+use crate::support::reports::{records_until, sum};
+use crate::support::site::{PASSWORD, RELAY, Site, put};
 use crate::support::store::{self, until};
 use crate::support::{block_on, run_alone};
-
-pub fn create_watch(key: &'static str, range_end: &'static str) -> Vec<u8> {
-    let (key, range_end) = (key.into(), range_end.into());
-    let create = pb::WatchCreateRequest { key, range_end, start_revision: 1, ..Default::default() };
-    pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }.encode_to_vec()
-}
-
-/// One decoder merges the two requests into an allowed one, and another keeps only the second.
-async fn assert_repeated_field_reveals_nothing(own: &Site) {
-    let (requests, sent) = unbounded_channel();
-    requests.send([create_watch("key", "lp"), create_watch("", "lp")].concat().into()).unwrap();
-    let connection = &own.connections("alice")[0];
-    let mut responses = connection.stream("/etcdserverpb.Watch/Watch", sent).await.unwrap();
-    loop {
-        let response = pb::WatchResponse::decode(responses.message().await.unwrap().unwrap());
-        if let Some(event) = response.unwrap().events.first() {
-            return assert_eq!(event.kv.as_ref().unwrap().key, "key-a");
-        }
-    }
-}
-
-/// Returns whether a user may list keys from the member's own copy.
-pub async fn browses(site: &Site, user: &str) -> bool {
-    let request = ListRequest { prefix: "key".into(), serializable: true, ..Default::default() };
-    site.connections(user)[0].typed::<()>("/raftkv.keys.v1.Keys/List", &request).await.is_ok()
-}
-
-pub async fn check_rights(kind: Kind, program: Option<&Path>) {
-    let source = Site::source(kind, 1, program).await;
-    put(&source.client("root"), "closed", "1").await;
-    let own = source.start_follower(1, RELAY).await;
-    for user in [own.client("alice"), own.bob()] {
-        put(&user, "key-a", "1").await;
-        assert_eq!(user.get("closed").await.unwrap_err().code(), Code::PermissionDenied);
-        assert_eq!(user.put("closed", "2").await.unwrap_err().code(), Code::PermissionDenied);
-        assert!(user.watch(Watch::key("closed")).await.is_err());
-        assert!(user.user_add("mallory", None).await.is_err());
-        assert!(user.follow_status().await.is_err() && user.fence(0, false).await.is_err());
-    }
-    let forged = own.connections("alice")[0].with_token("forged");
-    let private = pb::RangeRequest { key: "closed".into(), ..Default::default() };
-    assert_eq!(forged.range(private).await.unwrap_err().code(), Code::Unauthenticated);
-    let members = own.client("root").member_list(true).await.unwrap().members;
-    assert!(members[0].client_urls[0].ends_with(&own.cluster.members[0].endpoint()));
-
-    assert_repeated_field_reveals_nothing(&own).await;
-
-    // Changes of users count at once or within a second, wherever they are made.
-    let root = own.client("root");
-    let mut watch = own.client("alice").watch(Watch::key("key-a")).await.unwrap();
-    root.user_add("carol", Some(PASSWORD)).await.unwrap();
-    source.client("root").user_revoke_role("alice", "team").await.unwrap();
-    until("alice is denied", async || own.client("alice").get("key-a").await.is_err()).await;
-    assert!(!browses(&own, "alice").await && browses(&own, "root").await);
-    put(&root, "key-a", "hidden").await;
-    assert!(watch.changes().await.is_err());
-    own.succeeds("follow promote --yes").await;
-    root.user_get("carol").await.unwrap();
-    assert!(own.client("alice").get("key-a").await.is_err());
-    put(&own.bob(), "key-a", "2").await;
-}
 
 #[test]
 #[ignore = "needs Go"]
@@ -203,7 +140,7 @@ fn alarm_of_the_source_fails_the_probes_of_a_relay() {
         let own = relay_to(&source, &[]).await;
         until("it is healthy", async || client(&own, "endpoint health").await.status.success())
             .await;
-        let connection = crate::support::archive::connect(&own.members[0]);
+        let connection = crate::support::cluster::connect(&own.members[0]);
         while store::put(&connection, "key", 60_000).await.is_ok() {}
         until("it lists the alarm", async || !store::alarms(&connection).await.is_empty()).await;
         assert_prints(&client(&own, "endpoint health").await, false, &["NOSPACE"]);
@@ -292,7 +229,7 @@ fn member_list_has_the_sources_url_only_after_the_relay_has_given_it_back() {
         let mut own = relay_to(&source, &[]).await;
         let [public, spare] = [&source, &own].map(|it| format!("http://{}", it.endpoints()[0]));
         let listed = async |own: &Cluster| {
-            let connection = crate::support::archive::connect(&own.members[0]);
+            let connection = crate::support::cluster::connect(&own.members[0]);
             let list = connection.typed("/etcdserverpb.Cluster/MemberList", &()).await;
             list.map(|it: pb::MemberListResponse| it.members[0].client_urls.clone()).unwrap()
         };
@@ -313,7 +250,7 @@ fn streams_beyond_the_sources_limit_for_a_connection_block_no_call() {
         let source = Cluster::start(Kind::RaftKv, 1, &["--max-concurrent-streams=8"]).await;
         let own = relay_to(&source, &[]).await;
         let (connection, mut watches) =
-            (crate::support::archive::connect(&own.members[0]), Vec::new());
+            (crate::support::cluster::connect(&own.members[0]), Vec::new());
         for _ in 0..30 {
             watches.push(store::Watch::open(&connection).await.unwrap());
         }
@@ -331,7 +268,7 @@ fn watches_with_wide_windows_end_before_a_new_stream_is_refused() {
         // The budget of watchers holds about 280 narrow windows, and wide ones take half of it.
         let own = relay_to(&source, &["--memory-limit=192MiB"]).await;
         let (connection, mut watches) =
-            (crate::support::archive::connect(&own.members[0]), Vec::new());
+            (crate::support::cluster::connect(&own.members[0]), Vec::new());
         for _ in 0..220 {
             watches.push(store::Watch::open(&connection).await.unwrap());
         }
@@ -346,7 +283,7 @@ fn unread_responses_stay_within_the_memory_limit() {
         let source = Cluster::start(Kind::RaftKv, 1, &[]).await;
         let own = relay_to(&source, &["--memory-limit=192MiB"]).await;
         let (member, mut calls) = (&own.members[0], tokio::task::JoinSet::new());
-        let other = crate::support::archive::connect(member);
+        let other = crate::support::cluster::connect(member);
         store::put(&other, "key", 400_000).await.unwrap();
         let range = Bytes::from(store::all_keys().encode_to_vec());
         let kinds = [("KV/Range", range), ("Watch/Watch", create_watch("key", "").into())];
@@ -390,7 +327,7 @@ fn operators_see_the_relays_own_leader_operations_and_disk() {
             connection.range(probe.clone()).await.is_ok()
         })
         .await;
-        crate::operations::health::freeze(first);
+        crate::support::files::freeze(first);
         until("the probe of etcdctl fails", async || {
             connection
                 .range(probe.clone())

@@ -2,15 +2,13 @@
 
 use proto::etcdserverpb::RangeRequest;
 use raft_kv_client::{Code, Get, Put, Watch};
-use std::path::Path;
-use std::process::Command;
 
-use super::relay::browses;
-use super::site::{PASSWORD, Site, assert_delivers, put};
-use crate::support::archive::{assert_prints, run, stdout};
+use super::browses;
 use crate::support::block_on;
 use crate::support::cluster::Kind;
+use crate::support::command::{assert_prints, run, stdout};
 use crate::support::pki::{Ca, fields};
+use crate::support::site::{PASSWORD, Site, assert_delivers, check_raised_revision, put};
 use crate::support::store::until;
 
 async fn source() -> Site {
@@ -177,32 +175,6 @@ fn source_with_other_data_breaks_following_and_keeps_the_copy() {
 #[test]
 fn source_that_is_restored_with_a_raised_revision_deletes_no_key_of_the_copy() {
     block_on(check_raised_revision(None));
-}
-
-/// The source and its restore run `program`, or else this build.
-pub async fn check_raised_revision(program: Option<&Path>) {
-    let mut source = Site::source(Kind::RaftKv, 1, program).await;
-    let file = source.path("earlier.db");
-    source.succeeds("put key-a 1").await;
-    source.succeeds(&format!("snapshot save {file}")).await;
-    source.succeeds("put key-b only-here").await;
-    let mut standby = source.start_follower(1, &[]).await;
-    standby.kill();
-    source.kill();
-    let member = &source.cluster.members[0];
-    std::fs::remove_dir_all(member.data_dir()).unwrap();
-    let mut restore = Command::new(program.unwrap_or(Path::new(env!("CARGO_BIN_EXE_raft-kv"))));
-    restore.args(["snapshot", "restore", &file, "--bump-revision=100", "--mark-compacted"]);
-    stdout(restore.args(member.restore_flags()).output().unwrap());
-    source.start();
-    source.succeeds("get key-a").await;
-    let root = source.client("root");
-    for _ in 0..110 {
-        put(&root, "key-c", "1").await;
-    }
-    standby.start();
-    standby.until_obstacle("key-b").await;
-    assert_prints(&standby.run("get key-b --consistency=s").await, true, &["only-here"]);
 }
 
 #[test]

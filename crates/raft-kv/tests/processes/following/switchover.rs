@@ -1,12 +1,12 @@
 //! Two Raft-KV clusters exchange their roles, and agree on one primary after a failover.
 
 use raft_kv_client::Put;
-use std::process::Command;
 
-use super::site::{Site, put};
-use crate::support::archive::{assert_prints, stdout};
+use super::{give_credentials, restore};
 use crate::support::block_on;
 use crate::support::cluster::Kind;
+use crate::support::command::{assert_prints, stdout};
+use crate::support::site::{Site, put};
 use crate::support::store::until;
 
 const FAIL_OVER: &str = "follow promote --source-lost --yes";
@@ -20,27 +20,6 @@ async fn pair(primary_size: usize, standby_size: usize) -> (Site, Site) {
     primary.succeeds("put key-a first").await;
     let standby = primary.start_follower(standby_size, &[]).await;
     (primary, standby)
-}
-
-/// Sets the flags with which a cluster logs in at another, without `--follow`.
-pub fn give_credentials(site: &mut Site) {
-    let files = [("cacert", "ca.crt"), ("cert", "client-root.crt"), ("key", "client-root.key")];
-    let files = files.map(|(flag, name)| (format!("follow-{flag}"), site.path(name)));
-    for member in &mut site.cluster.members {
-        files.iter().for_each(|(flag, path)| member.set_flag(flag, path));
-    }
-}
-
-/// Replaces the data of a cluster's only member with a snapshot, and leaves it stopped.
-pub fn restore(site: &mut Site, file: &str) {
-    site.kill();
-    let member = &mut site.cluster.members[0];
-    member.flags.retain(|flag| !flag.starts_with("--follow="));
-    std::fs::remove_dir_all(member.data_dir()).unwrap();
-    let mut restore = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-    stdout(
-        restore.args(["snapshot", "restore", file]).args(member.restore_flags()).output().unwrap(),
-    );
 }
 
 #[test]
@@ -161,7 +140,7 @@ fn source_is_not_lost_while_another_member_reaches_it() {
         until("the first member has a copy", async || standby.status().await["revision"] == 1)
             .await;
         let words = format!("{} {at_first} --force", standby.root_flags());
-        let output = crate::support::archive::run(&[], &words).await;
+        let output = crate::support::command::run(&[], &words).await;
         assert_prints(&output, false, &["the source responds to member m2"]);
     });
 }
@@ -191,7 +170,7 @@ fn second_standby_is_sent_to_the_new_primary_and_cannot_fail_over_beside_it() {
         let start = format!("follow start https://{}", second.cluster.endpoints()[0]);
         assert_prints(&third.run(FAIL_OVER).await, false, &[&start]);
         // A stopped standby no longer shows that its primary responds.
-        let as_root = format!("--user=root:{}", super::site::PASSWORD);
+        let as_root = format!("--user=root:{}", crate::support::site::PASSWORD);
         first.succeeds(&format!("follow relay off {as_root}")).await;
         first.succeeds("follow stop").await;
         assert_prints(&third.run(FAIL_OVER).await, false, &[&start]);

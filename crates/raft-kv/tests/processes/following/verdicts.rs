@@ -10,12 +10,11 @@ use proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use raft_kv_client::{Permission, PermissionType};
 use tokio::sync::mpsc::unbounded_channel;
 
-use super::relay::create_watch;
-use super::site::{RELAY, Site};
-use crate::security::auth::all_rpcs;
+use super::create_watch;
 use crate::support::block_on;
 use crate::support::cluster::Kind;
-use crate::support::kv::Connection;
+use crate::support::kv::{Connection, all_rpcs};
+use crate::support::site::{RELAY, Site};
 use crate::support::store::{self, op, until};
 
 /// The keys of the cases. Alice may read and write the first, only read the second, only write the

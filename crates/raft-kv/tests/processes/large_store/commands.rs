@@ -1,52 +1,18 @@
 //! The memory of backup, join, scrub and the offline commands, on a store of ten times the limit.
 
-use std::cell::Cell;
 use std::io::Read as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
-use std::process::{Command, Output, Stdio};
-use std::time::Duration;
 
-use super::{Data, MIB, data_files, get, hash, until_at_last};
-use crate::operations::monitoring::sum;
-use crate::support::archive::{assert_prints, connect, stdout, until_archived};
-use crate::support::cluster::{Cluster, Kind, Member, peak_memory, wait_until_member_serves};
+use super::{Data, MIB, Meter, data_files, get, hash, until_at_last};
+use crate::support::archive::until_archived;
+use crate::support::cluster::{Cluster, Kind, Member, connect, wait_until_member_serves};
+use crate::support::command::{assert_prints, stdout};
+use crate::support::reports::sum;
+use crate::support::run_alone;
 use crate::support::store::delete_and_compact;
-use crate::support::{print_note, run_alone};
 
 const LIMIT: &str = "--memory-limit=256MiB";
-
-/// Runs commands, and keeps the highest peak of memory.
-pub struct Meter {
-    program: PathBuf,
-    pub peak: Cell<usize>,
-}
-
-impl Meter {
-    pub fn new(program: Option<PathBuf>) -> Meter {
-        let program = program.unwrap_or(env!("CARGO_BIN_EXE_raft-kv").into());
-        Meter { program, peak: Cell::new(0) }
-    }
-
-    pub async fn run(&self, words: &str) -> Output {
-        let mut command = Command::new(&self.program);
-        command.args(words.split_whitespace()).stdin(Stdio::null());
-        let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let (id, mut peak) = (child.id(), 0);
-        let output = tokio::task::spawn_blocking(|| child.wait_with_output().unwrap());
-        while !output.is_finished() {
-            peak = peak_memory(id).unwrap_or(peak);
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        self.note(words.split(['/', '-']).next().unwrap().trim(), peak);
-        output.await.unwrap()
-    }
-
-    pub fn note(&self, what: &str, peak: usize) {
-        print_note(format_args!("{what}: peak {} MiB", peak / MIB));
-        self.peak.set(self.peak.get().max(peak));
-    }
-}
 
 /// Flips a bit of the first value in the newest of the large files, which a start does not cache.
 fn corrupt_a_value(member: &Member) {

@@ -7,7 +7,8 @@ use prost::Message as _;
 use tonic::Code;
 
 use super::*;
-use crate::support::archive::{run, status};
+use crate::support::archive::status;
+use crate::support::command::run;
 
 /// Starts a cluster whose values are all in data files, and in no log.
 async fn start_with_files(size: usize, data: Data) -> Cluster {

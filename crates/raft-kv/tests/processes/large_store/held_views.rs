@@ -5,9 +5,8 @@ use proto::etcdserverpb as pb;
 use tonic::{Status, Streaming};
 
 use super::MIB;
-use crate::support::archive::connect;
 use crate::support::block_on;
-use crate::support::cluster::{Cluster, Kind, Member};
+use crate::support::cluster::{Cluster, Kind, Member, connect};
 use crate::support::store::{delete_and_compact, puts};
 
 /// Number of keys that take about 1 MiB with short values.

@@ -1,8 +1,9 @@
 //! Members that disagree about settings, and callers that stop members at the same time.
 
-use crate::support::archive::{Archive, assert_prints, client, put, run, stdout, until_archived};
+use crate::support::archive::{Archive, until_archived};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member};
+use crate::support::command::{assert_prints, client, put, run, stdout};
 use crate::support::store::until;
 
 #[test]

@@ -1,8 +1,8 @@
 //! The first start of a member: the files that it tolerates, and the flags that it refuses.
 
-use crate::members::changes::{is_refused, succeeds, with_key};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member};
+use crate::support::members::{is_refused, succeeds, with_key};
 
 const WARNING: &str = "the new data directory contains other files";
 

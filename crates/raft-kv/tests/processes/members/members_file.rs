@@ -1,8 +1,8 @@
 //! A corrupt or missing `MEMBERS` file is rebuilt from the checkpoint, the log, the flags or peers.
 
-use crate::members::changes::{has_key, is_refused, run, succeeds, votes, with_key};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Member};
+use crate::support::members::{has_key, is_refused, run, succeeds, votes, with_key};
 
 /// Stops a member, and flips a bit in its `MEMBERS` file.
 fn corrupt(member: &mut Member) {

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use raft_kv_client::Client;
 
-use crate::members::changes::{has_key, is_refused, run, succeeds, votes, with_key};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Member, free_port};
+use crate::support::members::{has_key, is_refused, run, succeeds, votes, with_key};
 use crate::support::store::until;
 
 const IGNORED: &str = "--initial-advertise-peer-urls is ignored";

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::members::changes::is_refused;
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member};
+use crate::support::members::is_refused;
 use crate::support::network::Network;
 use crate::support::pki::Ca;
 
@@ -207,6 +207,6 @@ fn peer_certificate_may_cover_any_reverse_name_of_its_address() {
                 .write(&folder.join("own"));
             use_resolver(member, &network, n, &folder);
         }
-        crate::security::tls::start(&mut cluster).await;
+        crate::support::pki::start(&mut cluster).await;
     });
 }

@@ -1,10 +1,9 @@
 //! Members that take their settings from a configuration file.
 
-use crate::members::changes::{succeeds, with_key};
-use crate::security::tls::{secured, start};
 use crate::support::block_on;
 use crate::support::cluster::{Member, wait_until_member_serves};
-use crate::support::pki::{Ca, fields};
+use crate::support::members::{succeeds, with_key};
+use crate::support::pki::{Ca, fields, secured, start};
 
 /// Moves a member's flags into a file, with a byte order mark and CRLF.
 fn move_flags_into_file(member: &mut Member, more_keys: &str) {

@@ -2,9 +2,9 @@
 
 use std::process::Command;
 
-use crate::members::changes::{is_refused, run, succeeds};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member};
+use crate::support::members::{is_refused, run, succeeds};
 
 /// Returns a stopped member that has the value `later`, and `saved` in its file `backup.db`.
 async fn backed_up() -> Cluster {
@@ -133,7 +133,7 @@ fn etcd_exits_on_a_data_directory_of_either_layout() {
 #[test]
 #[cfg(target_os = "linux")]
 fn no_put_is_acknowledged_after_a_failed_write() {
-    use crate::support::{archive::connect, store::put};
+    use crate::support::{cluster::connect, store::put};
     use rustix::process::{Pid, Resource, Rlimit, prlimit};
     block_on(async {
         let mut cluster = Cluster::new(Kind::RaftKv, 1, &[]);

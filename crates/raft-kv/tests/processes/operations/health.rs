@@ -2,27 +2,20 @@
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::process::Command;
 
 use raft_kv_client::Client;
 use rustix::fs::OFlags;
 use serde_json::Value;
 
-use crate::members::changes::{run, succeeds, votes, with_key};
-use crate::members::draining::Writers;
-use crate::operations::monitoring::sum;
 use crate::support::cluster::{Cluster, Kind, Member};
+use crate::support::files::freeze;
 use crate::support::http1::Http;
+use crate::support::members::{run, succeeds, votes, with_key};
+use crate::support::reports::sum;
 use crate::support::running::Running;
 use crate::support::store::until;
+use crate::support::writers::Writers;
 use crate::support::{block_on, run_alone};
-
-/// Stalls the disk's thread of an idle member without root: its next probe opens a named pipe.
-pub fn freeze(member: &Member) {
-    let (lock, pipe) = (member.files_dir().join("LOCK"), member.folder.join("pipe"));
-    assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
-    fs::rename(pipe, lock).unwrap();
-}
 
 fn thaw(member: &Member) {
     let lock = member.files_dir().join("LOCK");

@@ -1,31 +1,15 @@
 //! Metrics, the log of slow requests, the log level, and `top`.
 
-use std::collections::BTreeMap;
-
 use raft_kv_client::monitor_api::TopRequest;
 use raft_kv_client::{Client, Get, Watch};
 use serde_json::json;
 
-use crate::support::archive::{assert_prints, client};
 use crate::support::block_on;
-use crate::support::cluster::{Cluster, Kind, Member};
+use crate::support::cluster::{Cluster, Kind};
+use crate::support::command::{assert_prints, client};
 use crate::support::http1::{Http, base64};
+use crate::support::reports::{metrics, sum};
 use crate::support::store::until;
-
-/// Returns the value of each series, by its name with its labels.
-fn metrics(member: &Member) -> BTreeMap<String, f64> {
-    let (status, page) = Http::new(&member.endpoint()).get("/metrics");
-    assert_eq!(status, 200);
-    let lines = page.lines().filter(|line| !line.starts_with('#'));
-    let series = lines.map(|line| line.rsplit_once(' ').unwrap());
-    series.map(|(name, value)| (name.to_owned(), value.parse().unwrap())).collect()
-}
-
-/// Adds up the series whose names contain all of these texts.
-pub fn sum(member: &Member, texts: &[&str]) -> f64 {
-    let is_meant = |name: &str| texts.iter().all(|text| name.contains(text));
-    metrics(member).iter().filter(|(name, _)| is_meant(name)).map(|(_, value)| value).sum()
-}
 
 #[test]
 fn metrics_follow_requests_and_failures_and_a_slow_quorum_is_named() {

@@ -12,9 +12,10 @@ use flate2::read::GzDecoder;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::archive::{Archive, assert_prints, put, stdout, until_archived};
+use crate::support::archive::{Archive, until_archived};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member};
+use crate::support::command::{assert_prints, put, stdout};
 use crate::support::store::until;
 
 /// Distance in bytes at which `tests/released/record` XORs a file with itself.

@@ -18,11 +18,14 @@ use replica::FeatureLevel;
 use splitmix64::SplitMix64;
 use tokio::task::LocalSet;
 
-use crate::backup::directory::{assert_restorable, revision, start_load};
-use crate::support::archive::{self, Archive, connect, stdout, until_archived};
-use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
+use crate::support::archive::{Archive, assert_restorable, until_archived};
+use crate::support::cluster::{
+    Cluster, Kind, Member, START_LIMIT, connect, wait_until_member_serves,
+};
+use crate::support::command::{self, revision, stdout};
 use crate::support::kv::{Connection, status};
 use crate::support::store::{all_keys, delete_all, load, op, put, puts, until};
+use crate::support::writers::start_load;
 use crate::support::{print_note, run_alone, seed};
 
 const LEVEL_RAISED: &str = "cluster feature level raised";
@@ -71,7 +74,7 @@ fn members_go_back_to_50e6af11_before_the_feature_level_rises() {
             move_leader(&cluster, 0).await;
             // The next build finds such a write both in a checkpoint and in the log.
             compare_and_keep_value(&cluster).await;
-            stdout(archive::client(&cluster, "defrag --command-timeout=60s").await);
+            stdout(command::client(&cluster, "defrag --command-timeout=60s").await);
             compare_and_keep_value(&cluster).await;
         }
         for log in cluster.members.iter().map(Member::log) {
@@ -117,7 +120,7 @@ fn release_53932d2a_refuses_a_new_directory_and_reopens_its_own() {
         }
         cluster.members[0].start();
         wait_until_member_serves(&mut cluster.members[0]).await;
-        crate::members::changes::is_refused(&mut cluster.members[3], "use a different --data-dir")
+        crate::support::members::is_refused(&mut cluster.members[3], "use a different --data-dir")
             .await;
     });
 }
@@ -125,7 +128,7 @@ fn release_53932d2a_refuses_a_new_directory_and_reopens_its_own() {
 #[test]
 #[ignore = "needs a binary of commit 53932d2a in RAFT_KV_BINARY_53932D2A"]
 fn source_of_53932d2a_with_a_raised_revision_deletes_no_key_of_the_copy() {
-    run_alone(crate::following::standby::check_raised_revision(Some(&binary("53932d2a"))));
+    run_alone(crate::support::site::check_raised_revision(Some(&binary("53932d2a"))));
 }
 
 #[test]
@@ -188,7 +191,7 @@ async fn upgrade_with_tokens(earlier: &Path) {
         let flags = [kind, "--bcrypt-cost=4"];
         let mut cluster = start_cluster_of(earlier, &flags).await;
         for words in ["user add root:secret", "user grant-role root root", "auth enable"] {
-            stdout(archive::client(&cluster, words).await);
+            stdout(command::client(&cluster, words).await);
         }
         let login = async |member: &Member| connect(member).login("root", "secret").await;
         let mut tokens = vec![login(&cluster.members[0]).await.unwrap()];
@@ -286,7 +289,7 @@ async fn move_leader(cluster: &Cluster, leader: usize) {
         let Some(status) = status(&cluster.members[leader].endpoint()).await else { return false };
         let id = status.header.unwrap().member_id;
         if status.leader != id {
-            archive::client(cluster, &format!("move-leader {id:x}")).await;
+            command::client(cluster, &format!("move-leader {id:x}")).await;
         }
         status.leader == id
     })

@@ -4,10 +4,10 @@ use proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
 use tonic::Code;
 
-use crate::resources::sharing::renew;
-use crate::support::archive::{Archive, assert_prints, connect, until_archived};
-use crate::support::cluster::Member;
-use crate::support::store::{alarms, all_keys, grant, put, until};
+use crate::support::archive::{Archive, until_archived};
+use crate::support::cluster::{Member, connect};
+use crate::support::command::assert_prints;
+use crate::support::store::{alarms, all_keys, grant, put, renew, until};
 use crate::support::teams::{self, PASSWORD, as_root, login, metric, run_as};
 use crate::support::{block_on, run_alone};
 

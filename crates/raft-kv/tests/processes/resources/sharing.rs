@@ -11,26 +11,17 @@ use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinSet;
 use tonic::Code;
 
-use crate::following::site::Site;
-use crate::support::archive::{assert_prints, client, connect};
-use crate::support::cluster::{Cluster, Kind};
+use crate::support::cluster::{Cluster, Kind, connect};
+use crate::support::command::{assert_prints, client};
 use crate::support::http1::{Http, base64};
 use crate::support::kv::Connection;
-use crate::support::store::{Watch, all_keys, grant, load, put, until};
+use crate::support::site::Site;
+use crate::support::store::{Watch, all_keys, grant, load, put, renew, until};
 use crate::support::teams::{self, as_root, login, metric};
 use crate::support::{block_on, raise_open_file_limit, run_alone};
 
 const MIB: usize = 1 << 20;
 const TOO_MANY: &str = "etcdserver: too many requests";
-
-/// Renews the lease 1 on a new stream.
-pub async fn renew(connection: &Connection) {
-    let (requests, sent) = unbounded_channel();
-    requests.send(pb::LeaseKeepAliveRequest { id: 1 }.encode_to_vec().into()).unwrap();
-    let mut renewals = connection.stream("/etcdserverpb.Lease/LeaseKeepAlive", sent).await.unwrap();
-    let renewed = pb::LeaseKeepAliveResponse::decode(renewals.message().await.unwrap().unwrap());
-    assert!(renewed.unwrap().ttl > 0);
-}
 
 #[test]
 fn leaked_streams_end_for_another_user_and_keep_no_renewal_from_their_own() {

@@ -2,24 +2,17 @@
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
-use std::path::Path;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use crate::support::archive::{assert_prints, client, connect};
 use crate::support::block_on;
-use crate::support::cluster::{Cluster, Kind};
+use crate::support::cluster::{Cluster, Kind, connect};
+use crate::support::command::{assert_prints, client};
 use crate::support::http1::{Http, base64};
+use crate::support::reports::records_until;
 use crate::support::store::{Watch, all_keys, put, puts, until};
 use crate::support::teams::{self, PASSWORD, as_root, login, metric, run_as};
-
-/// Waits for a record with this text, and returns all records.
-pub async fn records_until(path: &Path, text: &str) -> Vec<Value> {
-    let read = || fs::read_to_string(path).unwrap_or_default();
-    until(text, async || read().rsplit_once('\n').is_some_and(|it| it.0.contains(text))).await;
-    read().lines().map(|line| line.parse().unwrap()).collect()
-}
 
 #[test]
 fn writes_administration_and_denials_are_recorded_without_secrets() {

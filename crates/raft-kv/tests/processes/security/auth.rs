@@ -11,11 +11,11 @@ use raft_kv_client::{Client, Options, Permission, PermissionType};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tonic::{Code, Status, Streaming};
 
-use crate::security::tls::{replace, secured, start};
+use super::replace;
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT};
-use crate::support::kv::Connection;
-use crate::support::pki::{Ca, fields};
+use crate::support::kv::{Connection, all_rpcs};
+use crate::support::pki::{Ca, fields, secured, start};
 use crate::support::store::until;
 
 const PASSWORD: &str = "correct-horse";
@@ -99,24 +99,6 @@ const WATCH: &str = "/etcdserverpb.Watch/Watch";
 fn watch(key: &'static str) -> pb::WatchRequest {
     let create = pb::WatchCreateRequest { key: key.into(), ..Default::default() };
     pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) }
-}
-
-/// Lists the paths of all RPCs of a client port.
-pub fn all_rpcs() -> Vec<String> {
-    let mut paths = Vec::new();
-    for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../proto/proto")).unwrap() {
-        let text = fs::read_to_string(file.unwrap().path()).unwrap();
-        let (mut package, mut service) = ("", "");
-        for line in text.lines() {
-            match line.trim().split([' ', '(', ';']).collect::<Vec<_>>()[..] {
-                ["package", name, ..] => package = name,
-                ["service", name, ..] => service = name,
-                ["rpc", name, ..] => paths.push(format!("/{package}.{service}/{name}")),
-                _ => {}
-            }
-        }
-    }
-    paths
 }
 
 #[test]

@@ -12,7 +12,7 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::sign::CertifiedKey;
 use splitmix64::SplitMix64;
 
-use crate::security::client::openssl;
+use super::openssl;
 use crate::support::block_on;
 use crate::support::chain_cases::CASES;
 use crate::support::chains::{self, Chain, NAMES, der, pem, sequence};
@@ -145,13 +145,13 @@ fn members_and_the_client_use_a_company_ca_and_a_certificate_of_version_1() {
         chain.leaf.set(NAMES, sequence(&[&names.concat()]));
         let own =
             Leaf { certificate: pem(&chain.presented()), key: chain.leaf.key.serialize_pem() };
-        let mut cluster = crate::security::tls::secured(&Ca::new(), 2, &[]);
+        let mut cluster = crate::support::pki::secured(&Ca::new(), 2, &[]);
         for member in &cluster.members {
             own.write(&member.folder.join("own"));
             let root = pem(&[chain.root.signed_by(&chain.root)]);
             fs::write(member.folder.join("ca.crt"), root).unwrap();
         }
-        crate::security::tls::start(&mut cluster).await;
+        crate::support::pki::start(&mut cluster).await;
         let user = chains::Unsigned { is_version_1: true, ..chain.leaf.rekeyed() };
         let user = Leaf {
             certificate: pem(&[user.signed_by(&chain.root)]),
@@ -165,7 +165,7 @@ fn members_and_the_client_use_a_company_ca_and_a_certificate_of_version_1() {
 #[ignore = "needs openssl 3"]
 fn weak_keys_and_hashes_are_refused_with_their_cause() {
     block_on(async {
-        let mut cluster = crate::security::tls::secured(&Ca::new(), 1, &[]);
+        let mut cluster = crate::support::pki::secured(&Ca::new(), 1, &[]);
         let folder = cluster.members[0].folder.clone();
         let sign = "x509 -req -in user.csr -CA rsa.crt -CAkey rsa.key";
         let pss = "-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen";
@@ -185,7 +185,7 @@ fn weak_keys_and_hashes_are_refused_with_their_cause() {
         let bundle =
             ["ca", "rsa", "short"].map(|it| fs::read(folder.join(format!("{it}.crt"))).unwrap());
         fs::write(folder.join("ca.crt"), bundle.concat()).unwrap();
-        crate::security::tls::start(&mut cluster).await;
+        crate::support::pki::start(&mut cluster).await;
         let member = &cluster.members[0];
         for (name, cause) in [
             ("plain", None),
@@ -208,7 +208,7 @@ fn weak_keys_and_hashes_are_refused_with_their_cause() {
 fn peers_without_a_ca_file_trust_the_directories_of_ssl_cert_dir() {
     block_on(async {
         let ca = Ca::new();
-        let mut cluster = crate::security::tls::secured(&ca, 2, &[]);
+        let mut cluster = crate::support::pki::secured(&ca, 2, &[]);
         let directory = cluster.folder().join("authorities");
         fs::create_dir(&directory).unwrap();
         fs::write(directory.join("1a2b3c4d.0"), ca.pem()).unwrap();
@@ -220,7 +220,7 @@ fn peers_without_a_ca_file_trust_the_directories_of_ssl_cert_dir() {
             let directories = format!("SSL_CERT_DIR=/nonexistent:{}", directory.display());
             member.wrapper = vec!["env".to_owned(), file, directories];
         }
-        crate::security::tls::start(&mut cluster).await;
+        crate::support::pki::start(&mut cluster).await;
         ca.sign(&fields("client", 2)).client(&cluster.members[0], "a").put("k", "v").await.unwrap();
     });
 }

@@ -1,114 +1,18 @@
 //! The client library with TLS and users: handshakes, rotation, and tokens that become invalid.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use raft_kv_client::{Client, Error, Options, Permission, PermissionType, Tls};
-use tempfile::TempDir;
+use raft_kv_client::{Client, Error, Options, Tls};
 
+use super::{Secured, openssl};
 use crate::support::block_on;
-use crate::support::cluster::{Cluster, Kind, START_LIMIT, free_port};
+use crate::support::cluster::{Cluster, Kind, free_port};
+use crate::support::pki::certificates;
 use crate::support::store::until;
 
 #[expect(dead_code, reason = "its `main` is not run")]
 #[path = "../../../../client/examples/secure.rs"]
 mod example;
-
-/// Runs `raft-kv cert` in a new directory, for the members m1 to m3 and the users root and alice.
-pub fn certificates() -> TempDir {
-    let folder = tempfile::tempdir().unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-    command
-        .args("cert --member m1 --member m2 --member m3 --client root --client alice".split(' '));
-    let output = command.arg("--dir").arg(folder.path()).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    folder
-}
-
-/// Gives the members the flags for mutual TLS with those certificates.
-pub fn require_tls(cluster: &mut Cluster, certificates: &Path) {
-    let folder = certificates.display();
-    for member in &mut cluster.members {
-        member.flags.iter_mut().for_each(|flag| *flag = flag.replace("=http://", "=https://"));
-        for port in ["", "peer-"] {
-            member.flags.extend([
-                format!("--{port}cert-file={folder}/member-{}.crt", member.name),
-                format!("--{port}key-file={folder}/member-{}.key", member.name),
-                format!("--{port}trusted-ca-file={folder}/ca.crt"),
-                format!("--{port}client-cert-auth"),
-            ]);
-        }
-    }
-}
-
-/// A cluster that requires mutual TLS on its client and peer ports.
-pub struct Secured {
-    pub cluster: Cluster,
-    pub certificates: TempDir,
-}
-
-impl Secured {
-    /// Prepares the members, but starts none.
-    fn new(kind: Kind, size: usize) -> Secured {
-        let (mut cluster, certificates) =
-            (Cluster::new(kind, size, &["--bcrypt-cost=4"]), certificates());
-        require_tls(&mut cluster, certificates.path());
-        Secured { cluster, certificates }
-    }
-
-    pub async fn start(kind: Kind, size: usize) -> Secured {
-        let mut secured = Secured::new(kind, size);
-        secured.start_members().await;
-        secured
-    }
-
-    async fn start_members(&mut self) {
-        self.cluster.members.iter_mut().for_each(|member| member.start());
-        for endpoint in self.cluster.endpoints() {
-            let options = Options::default().tls(self.tls("root").insecure_skip_verify());
-            let client = Client::with_options(endpoint, options).unwrap();
-            until("the member serves", async || client.get("k").await.is_ok()).await;
-        }
-    }
-
-    pub fn path(&self, name: &str) -> PathBuf {
-        self.certificates.path().join(name)
-    }
-
-    fn tls(&self, user: &str) -> Tls {
-        let file = |extension| self.path(&format!("client-{user}.{extension}"));
-        Tls::new().ca_file(self.path("ca.crt")).identity_files(file("crt"), file("key"))
-    }
-
-    fn client(&self, options: Options) -> Client {
-        Client::with_options(self.cluster.endpoints(), options.request_timeout(START_LIMIT))
-            .unwrap()
-    }
-
-    /// Returns the options of a client that has only this user's certificate.
-    fn options(&self, user: &str) -> Options {
-        Options::default().tls(self.tls(user))
-    }
-
-    /// Enables authentication, and returns a client of root. The user bob has the password
-    /// `secret` and access to the keys from `a` to `m`. The user alice has no access.
-    pub async fn enable_auth(&self) -> Client {
-        let root = self.client(self.options("root"));
-        until("the cluster supports users", async || root.user_add("alice", None).await.is_ok())
-            .await;
-        for name in ["root", "bob"] {
-            root.user_add(name, Some("secret")).await.unwrap();
-            root.role_add(name).await.unwrap();
-            root.user_grant_role(name, name).await.unwrap();
-        }
-        let perm_type = PermissionType::Readwrite.into();
-        let permission = Permission { perm_type, key: "a".into(), range_end: "m".into() };
-        root.role_grant_permission("bob", permission).await.unwrap();
-        root.auth_enable().await.unwrap();
-        root
-    }
-}
 
 #[test]
 fn failed_handshake_names_check_and_leaves_write_unsent() {
@@ -278,15 +182,6 @@ fn readme_example_connects_and_logs_in() {
         let client = example::connect(endpoint, secured.certificates.path(), "secret").unwrap();
         assert_eq!(client.user_list().await.unwrap().users, ["alice", "bob", "root"]);
     });
-}
-
-pub fn openssl(folder: &Path, script: &str) {
-    for line in script.lines() {
-        let output =
-            Command::new("openssl").args(line.split_whitespace()).current_dir(folder).output();
-        let output = output.expect("this test needs `openssl` on the PATH");
-        assert!(output.status.success(), "{line}: {output:?}");
-    }
 }
 
 #[test]

@@ -11,9 +11,10 @@ use std::process::{Command, Output, Stdio};
 
 use rustix::process::Signal;
 
-use crate::commands::playground::{data_dir, playground};
-use crate::security::client::{Secured, certificates};
+use super::Secured;
 use crate::support::cluster::{Cluster, Kind};
+use crate::support::pki::certificates;
+use crate::support::playground::{data_dir, playground};
 use crate::support::store::until;
 use crate::support::terminal::Terminal;
 use crate::support::{block_on, peer};

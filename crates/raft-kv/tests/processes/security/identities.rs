@@ -11,7 +11,7 @@ use crate::support::cluster::{Kind, Member};
 use crate::support::http2::{Client, answer, framed, length};
 use crate::support::kv::Connection;
 
-use crate::following::site::{PASSWORD, Site};
+use crate::support::site::{PASSWORD, Site};
 
 /// Huffman's codes of RFC 7541 up to eight bits, by length and in order.
 const CODES: [(u32, &str); 4] = [

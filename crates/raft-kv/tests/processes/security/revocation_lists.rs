@@ -8,9 +8,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rcgen::{DistinguishedName, DnType};
 
-use crate::support::archive::stdout;
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind};
+use crate::support::command::stdout;
 use crate::support::pki::{Ca, fields};
 use crate::support::store::until;
 

@@ -8,40 +8,15 @@ use std::process::Command;
 use std::sync::Arc;
 
 use raft_kv_client::{Client, Get, Options, Tls};
-use rustix::process::{Pid, Signal, kill_process};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use time::{Duration, OffsetDateTime};
 
+use super::replace;
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, free_port};
-use crate::support::pki::{Ca, Leaf, fields};
+use crate::support::pki::{Ca, Leaf, fields, secured, start};
 use crate::support::store::until;
 use crate::support::{block_on, http2};
-
-/// Prepares a cluster with mutual TLS. The serial number of member `n`, from 0, is `100 + n`.
-pub fn secured(ca: &Ca, size: usize, flags: &[&str]) -> Cluster {
-    let mut cluster = Cluster::new(Kind::RaftKv, size, flags);
-    for (member, serial) in cluster.members.iter_mut().zip(100..) {
-        ca.secure(member, serial);
-        member.flags.iter_mut().for_each(|flag| *flag = flag.replace("=http://", "=https://"));
-    }
-    cluster
-}
-
-pub async fn start(cluster: &mut Cluster) {
-    cluster.members.iter_mut().for_each(Member::start);
-    for member in &cluster.members {
-        member.says("ready to serve", 0).await;
-    }
-}
-
-/// Replaces files of a member, sends SIGHUP, and waits until the log has a text so many times.
-pub async fn replace(member: &Member, files: &[(&str, &[u8])], (text, times): (&str, usize)) {
-    let before = member.log().len();
-    files.iter().for_each(|(name, bytes)| fs::write(member.folder.join(name), bytes).unwrap());
-    kill_process(Pid::from_raw(member.process_id().cast_signed()).unwrap(), Signal::HUP).unwrap();
-    until(text, async || member.log()[before..].matches(text).count() >= times).await;
-}
 
 const RELOADED: (&str, usize) = ("reloaded TLS files", 2);
 
@@ -401,7 +376,7 @@ fn new_cluster_is_forced_with_peer_tls_only_once_all_members_have_stopped() {
         let [forced, other] = &mut cluster.members[..] else { unreachable!() };
         forced.terminate();
         forced.flags.push("--force-new-cluster".to_owned());
-        crate::members::changes::is_refused(forced, "member m2 (").await;
+        crate::support::members::is_refused(forced, "member m2 (").await;
         other.kill();
         let before = forced.log().len();
         forced.start();

@@ -1,12 +1,13 @@
 //! Archives of continuous backup, the clusters that write to them, and the commands that read them.
 
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
+use std::process::Output;
 
-use serde_json::Value;
+use serde_json::{Value, json};
+use splitmix64::SplitMix64;
 
-use super::cluster::{Cluster, Kind, Member, START_LIMIT};
-use super::kv::Connection;
+use super::cluster::{Cluster, Kind, Member, connect};
+use super::command::{assert_prints, client, put, run, stdout};
 use super::store::until;
 
 const FAST: [&str; 4] = [
@@ -89,27 +90,6 @@ impl Archive {
     }
 }
 
-/// Runs the program without blocking the test's other tasks.
-pub async fn run(variables: &[String], words: &str) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-    command.env_clear().envs(variables.iter().filter_map(|it| it.split_once('=')));
-    command.args(words.split_whitespace()).stdin(Stdio::null());
-    tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap()
-}
-
-/// Runs a client command with the blank-separated `words`.
-pub async fn client(cluster: &Cluster, words: &str) -> Output {
-    let endpoints = cluster.endpoints().join(",");
-    run(&[], &format!("--endpoints={endpoints} --command-timeout=60s {words}")).await
-}
-
-/// Runs `put`, and returns the new revision.
-pub async fn put(cluster: &Cluster, words: &str) -> i64 {
-    let put: Value =
-        stdout(client(cluster, &format!("put -w json {words}")).await).parse().unwrap();
-    put["header"]["revision"].as_i64().unwrap()
-}
-
 /// Returns the output of `backup status`; null if no leader has responded.
 pub async fn status(cluster: &Cluster, flags: &str) -> Value {
     let output = client(cluster, &format!("backup status -w json {flags}")).await;
@@ -125,20 +105,34 @@ pub async fn until_archived(cluster: &Cluster, revision: i64, flags: &str) {
     .await;
 }
 
-pub fn connect(member: &Member) -> Connection {
-    Connection::new(&member.endpoint(), START_LIMIT)
-}
+/// Checks that the archive has one history without a gap, and compares `restores` random revisions
+/// and the newest one with the cluster. The load must have ended.
+pub async fn assert_restorable(
+    (archive, cluster): (&Archive, &Cluster),
+    restores: usize,
+    random: &mut SplitMix64,
+) {
+    until_archived(cluster, put(cluster, "last value").await, "").await;
+    let histories = archive.histories().await;
+    let [history] = &histories[..] else { panic!("{histories:?}") };
+    assert_eq!(history["gaps"], json!([]));
+    let [first, last] =
+        ["first", "last"].map(|end| history["ranges"][0][end]["revision"].as_i64().unwrap());
+    let original = connect(&cluster.members[cluster.leader().await]);
+    let hash = original.hash_kv(last).await.unwrap().hash;
+    let verified = format!("ok, revision {last}, hash {hash}\n");
+    assert_prints(&archive.command("verify").await, true, &[&verified]);
 
-#[track_caller]
-pub fn stdout(output: Output) -> String {
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8(output.stdout).unwrap()
-}
-
-/// Checks whether a command succeeded, and that either of its outputs has each text.
-#[track_caller]
-pub fn assert_prints(output: &Output, succeeds: bool, texts: &[&str]) {
-    let printed = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it)).concat();
-    let is_expected = output.status.success() == succeeds;
-    assert!(is_expected && texts.iter().all(|it| printed.contains(it)), "{texts:?}: {output:?}");
+    let earlier = (0..restores).map(|_| first + random.below((last - first) as u64) as i64);
+    for revision in earlier.chain([last]) {
+        let mut restored = Cluster::new(Kind::RaftKv, 1, &[]);
+        let flags = format!("--to-revision={revision} --bump-revision=0");
+        let output = archive.restore(&restored.members[0], &flags).await;
+        assert_prints(&output, true, &[&format!("at revision {revision} into")]);
+        restored.members[0].start();
+        restored.wait_until_serving().await;
+        let found = connect(&restored.members[0]).hash_kv(0).await.unwrap();
+        let expected = original.hash_kv(revision).await.unwrap().hash;
+        assert_eq!((found.header.unwrap().revision, found.hash), (revision, expected));
+    }
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use server::settings::LocalMember;
 
+use super::kv::Connection;
 pub use super::ports::free_port;
 use super::store::until;
 use super::{kv, peer, print_note};
@@ -376,4 +377,8 @@ pub fn peak_memory(process_id: u32) -> Option<usize> {
     let status = std::fs::read_to_string(format!("/proc/{process_id}/status")).ok()?;
     let line = status.lines().find(|line| line.starts_with("VmHWM:"))?;
     Some(line.split_whitespace().nth(1)?.parse::<usize>().ok()? << 10)
+}
+
+pub fn connect(member: &Member) -> Connection {
+    Connection::new(&member.endpoint(), START_LIMIT)
 }

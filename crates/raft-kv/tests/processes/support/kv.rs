@@ -1,5 +1,6 @@
 //! Sends requests as bytes over gRPC, and returns answers as bytes and status.
 
+use std::fs;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
@@ -169,4 +170,22 @@ pub async fn answers(endpoint: &str) -> bool {
 pub fn was_never_sent(status: &Status) -> bool {
     let causes = ["tcp connect error", "Connection refused"];
     status.code() == Code::Unavailable && causes.iter().any(|it| status.message().contains(it))
+}
+
+/// Lists the paths of all RPCs of a client port.
+pub fn all_rpcs() -> Vec<String> {
+    let mut paths = Vec::new();
+    for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../proto/proto")).unwrap() {
+        let text = fs::read_to_string(file.unwrap().path()).unwrap();
+        let (mut package, mut service) = ("", "");
+        for line in text.lines() {
+            match line.trim().split([' ', '(', ';']).collect::<Vec<_>>()[..] {
+                ["package", name, ..] => package = name,
+                ["service", name, ..] => service = name,
+                ["rpc", name, ..] => paths.push(format!("/{package}.{service}/{name}")),
+                _ => {}
+            }
+        }
+    }
+    paths
 }

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use raft_kv_client::{Client, Options, Tls};
 use rcgen::{
@@ -9,9 +10,10 @@ use rcgen::{
     CertificateRevocationListParams, CertifiedIssuer, DnType, IsCa, KeyIdMethod, KeyPair,
     RevokedCertParams,
 };
+use tempfile::TempDir;
 use time::{Duration, OffsetDateTime};
 
-use super::cluster::{Member, START_LIMIT};
+use super::cluster::{Cluster, Kind, Member, START_LIMIT};
 
 /// A certificate authority. All have the same name, as those that kubeadm creates.
 pub struct Ca(CertifiedIssuer<'static, KeyPair>);
@@ -124,5 +126,49 @@ impl Leaf {
         let tls = Tls::new().ca_file(member.folder.join("ca.crt")).identity_files(certificate, key);
         let options = Options::default().tls(tls).request_timeout(START_LIMIT);
         Client::with_options(member.endpoint(), options).unwrap()
+    }
+}
+
+/// Prepares a cluster with mutual TLS. The serial number of member `n`, from 0, is `100 + n`.
+pub fn secured(ca: &Ca, size: usize, flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::new(Kind::RaftKv, size, flags);
+    for (member, serial) in cluster.members.iter_mut().zip(100..) {
+        ca.secure(member, serial);
+        member.flags.iter_mut().for_each(|flag| *flag = flag.replace("=http://", "=https://"));
+    }
+    cluster
+}
+
+pub async fn start(cluster: &mut Cluster) {
+    cluster.members.iter_mut().for_each(Member::start);
+    for member in &cluster.members {
+        member.says("ready to serve", 0).await;
+    }
+}
+
+/// Runs `raft-kv cert` in a new directory, for the members m1 to m3 and the users root and alice.
+pub fn certificates() -> TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
+    command
+        .args("cert --member m1 --member m2 --member m3 --client root --client alice".split(' '));
+    let output = command.arg("--dir").arg(folder.path()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    folder
+}
+
+/// Gives the members the flags for mutual TLS with those certificates.
+pub fn require_tls(cluster: &mut Cluster, certificates: &Path) {
+    let folder = certificates.display();
+    for member in &mut cluster.members {
+        member.flags.iter_mut().for_each(|flag| *flag = flag.replace("=http://", "=https://"));
+        for port in ["", "peer-"] {
+            member.flags.extend([
+                format!("--{port}cert-file={folder}/member-{}.crt", member.name),
+                format!("--{port}key-file={folder}/member-{}.key", member.name),
+                format!("--{port}trusted-ca-file={folder}/ca.crt"),
+                format!("--{port}client-cert-auth"),
+            ]);
+        }
     }
 }

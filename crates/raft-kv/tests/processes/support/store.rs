@@ -147,3 +147,12 @@ impl Watch {
         self.responses.message().await.unwrap_err()
     }
 }
+
+/// Renews the lease 1 on a new stream.
+pub async fn renew(connection: &Connection) {
+    let (requests, sent) = unbounded_channel();
+    requests.send(pb::LeaseKeepAliveRequest { id: 1 }.encode_to_vec().into()).unwrap();
+    let mut renewals = connection.stream("/etcdserverpb.Lease/LeaseKeepAlive", sent).await.unwrap();
+    let renewed = pb::LeaseKeepAliveResponse::decode(renewals.message().await.unwrap().unwrap());
+    assert!(renewed.unwrap().ttl > 0);
+}

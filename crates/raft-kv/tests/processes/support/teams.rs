@@ -1,7 +1,7 @@
 //! The users `root`, `a` and `b`, of whom the last two may use all keys.
 
-use super::archive::{client, connect, stdout};
-use super::cluster::{Cluster, Kind, Member};
+use super::cluster::{Cluster, Kind, Member, connect};
+use super::command::{client, stdout};
 use super::kv::Connection;
 use raft_kv_client::{Client, Permission, PermissionType};
 

@@ -1,7 +1,7 @@
-//! One of the two clusters of a test.
+//! A cluster with mutual TLS that follows another, or that another follows.
 
 use std::path::Path;
-use std::process::Output;
+use std::process::{Command, Output};
 use std::rc::Rc;
 
 use proto::health::health_check_response::ServingStatus;
@@ -10,11 +10,11 @@ use raft_kv_client::{Client, Get, Options, Permission, PermissionType, Tls, Watc
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::security::client::{certificates, require_tls};
-use crate::support::archive::{client, stdout};
-use crate::support::cluster::{Cluster, Kind, START_LIMIT};
-use crate::support::kv::Connection;
-use crate::support::store::until;
+use super::cluster::{Cluster, Kind, START_LIMIT};
+use super::command::{assert_prints, client, stdout};
+use super::kv::Connection;
+use super::pki::{certificates, require_tls};
+use super::store::until;
 
 /// The password of bob. A certificate names alice, and both may use the keys from `key` to `lp`.
 pub const PASSWORD: &str = "secret";
@@ -221,4 +221,30 @@ pub async fn assert_delivers(watch: &mut WatchStream, revisions: std::ops::Range
         seen.extend(changes.events.iter().map(|event| event.revision()));
     }
     assert!(seen.iter().copied().eq(revisions.clone()), "{revisions:?}: {seen:?}");
+}
+
+/// The source and its restore run `program`, or else this build.
+pub async fn check_raised_revision(program: Option<&Path>) {
+    let mut source = Site::source(Kind::RaftKv, 1, program).await;
+    let file = source.path("earlier.db");
+    source.succeeds("put key-a 1").await;
+    source.succeeds(&format!("snapshot save {file}")).await;
+    source.succeeds("put key-b only-here").await;
+    let mut standby = source.start_follower(1, &[]).await;
+    standby.kill();
+    source.kill();
+    let member = &source.cluster.members[0];
+    std::fs::remove_dir_all(member.data_dir()).unwrap();
+    let mut restore = Command::new(program.unwrap_or(Path::new(env!("CARGO_BIN_EXE_raft-kv"))));
+    restore.args(["snapshot", "restore", &file, "--bump-revision=100", "--mark-compacted"]);
+    stdout(restore.args(member.restore_flags()).output().unwrap());
+    source.start();
+    source.succeeds("get key-a").await;
+    let root = source.client("root");
+    for _ in 0..110 {
+        put(&root, "key-c", "1").await;
+    }
+    standby.start();
+    standby.until_obstacle("key-b").await;
+    assert_prints(&standby.run("get key-b --consistency=s").await, true, &["only-here"]);
 }
