@@ -14,7 +14,6 @@ mod switchover;
 mod verdicts;
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use prost::Message as _;
 use proto::etcdserverpb as pb;
@@ -24,7 +23,7 @@ use raft_kv_client::{Code, Watch};
 use tokio::sync::mpsc::unbounded_channel;
 
 use crate::support::cluster::Kind;
-use crate::support::command::stdout;
+use crate::support::command::{Run as _, raft_kv};
 use crate::support::kv::Connection;
 use crate::support::peer;
 use crate::support::site::{PASSWORD, RELAY, Site, put};
@@ -51,10 +50,7 @@ fn restore(site: &mut Site, file: &str) {
     let member = &mut site.cluster.members[0];
     member.flags.retain(|flag| !flag.starts_with("--follow="));
     std::fs::remove_dir_all(member.data_dir()).unwrap();
-    let mut restore = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-    stdout(
-        restore.args(["snapshot", "restore", file]).args(member.restore_flags()).output().unwrap(),
-    );
+    raft_kv("snapshot restore").arg(file).args(member.restore_flags()).succeeds();
 }
 
 fn create_watch(key: &'static str, range_end: &'static str) -> Vec<u8> {

@@ -7,7 +7,7 @@ mod long_reads;
 
 use std::cell::Cell;
 use std::path::PathBuf;
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,7 +21,7 @@ use crate::support::archive::{Archive, until_archived};
 use crate::support::cluster::{
     Cluster, Kind, Member, connect, peak_memory, wait_until_member_serves,
 };
-use crate::support::command::{assert_prints, client, put, stdout};
+use crate::support::command::{BINARY, Run as _, assert_prints, client, isolated, put, stdout};
 use crate::support::kv::{Connection, status};
 use crate::support::reports::sum;
 use crate::support::store::{all_keys, delete_and_compact, op, until};
@@ -290,13 +290,13 @@ struct Meter {
 
 impl Meter {
     fn new(program: Option<PathBuf>) -> Meter {
-        let program = program.unwrap_or(env!("CARGO_BIN_EXE_raft-kv").into());
+        let program = program.unwrap_or(BINARY.into());
         Meter { program, peak: Cell::new(0) }
     }
 
     async fn run(&self, words: &str) -> Output {
-        let mut command = Command::new(&self.program);
-        command.args(words.split_whitespace()).stdin(Stdio::null());
+        let mut command = isolated(&self.program);
+        command.words(words);
         let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let (id, mut peak) = (child.id(), 0);
         let output = tokio::task::spawn_blocking(|| child.wait_with_output().unwrap());

@@ -3,7 +3,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use proto::etcdserverpb as pb;
 
@@ -11,25 +10,22 @@ use super::replace_leader;
 use crate::support::archive::{Archive, until_archived};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member, connect, wait_until_member_serves};
-use crate::support::command::{client, stdout};
+use crate::support::command::{Run as _, client, raft_kv, stdout};
 use crate::support::store::{all_keys, put, until};
 
 /// Replaces the data directory of a member with `raft-kv WORDS`, and starts the member.
 fn restore(member: &mut Member, words: &str) {
     member.kill();
     fs::remove_dir_all(member.data_dir()).unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-    command.env_clear().args(words.split(' ')).args(member.restore_flags());
-    stdout(command.output().unwrap());
+    raft_kv(words).env_clear().args(member.restore_flags()).succeeds();
     member.start();
 }
 
 /// Saves a snapshot, and returns the words that restore it.
 fn save(member: &Member) -> String {
     let file = member.folder.join("snapshot");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-    command.env_clear().args(["--user=root:secret", "--endpoints", &member.endpoint()]);
-    stdout(command.args(["snapshot", "save"]).arg(&file).output().unwrap());
+    let mut save = raft_kv("--user=root:secret snapshot save");
+    save.env_clear().endpoints(&[member.endpoint()]).arg(&file).succeeds();
     format!("snapshot restore {}", file.display())
 }
 
@@ -186,13 +182,7 @@ fn second_restore_of_the_same_state_wins_over_a_member_of_the_first() {
     block_on(async {
         let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
         let file = cluster.folder().join("snapshot").display().to_string();
-        stdout(
-            crate::support::command::run(
-                &[],
-                &format!("--endpoints={} snapshot save {file}", cluster.endpoints()[0]),
-            )
-            .await,
-        );
+        raft_kv("snapshot save").arg(&file).endpoints(&cluster.endpoints()[..1]).succeeds();
         let words = format!("snapshot restore {file}");
         cluster.members.iter_mut().for_each(Member::kill);
         cluster.members.iter_mut().for_each(|member| restore(member, &words));

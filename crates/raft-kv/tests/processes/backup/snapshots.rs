@@ -3,29 +3,23 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Output;
 
 use proto::etcdserverpb as pb;
 use raft_kv_client::{Client, Watch};
 
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
+use crate::support::command::{BINARY, Run as _, isolated, raft_kv, stdout};
 use crate::support::kv::Connection;
 use crate::support::store::{delete_and_compact, grant, load, put, puts, until};
 use crate::support::{block_on, peer};
 
-const RAFT_KV: &str = env!("CARGO_BIN_EXE_raft-kv");
 const BUMP: [&str; 2] = ["--bump-revision=1000", "--mark-compacted"];
 const FAST_PASSWORDS: &str = "--bcrypt-cost=4";
 
 /// Runs a program with the blank-separated `words`, followed by a path.
 fn run(program: impl AsRef<Path>, words: &str, path: &Path) -> Output {
-    Command::new(program.as_ref()).args(words.split_whitespace()).arg(path).output().unwrap()
-}
-
-#[track_caller]
-fn stdout(output: Output) -> String {
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8(output.stdout).unwrap()
+    isolated(program.as_ref()).words(words).arg(path).run()
 }
 
 #[track_caller]
@@ -40,14 +34,14 @@ fn connect(member: &Member) -> Connection {
 
 /// Runs a client command as root, and returns its output.
 fn as_root(member: &Member, words: &str) -> String {
-    let flags = ["--user=root:secret", "--command-timeout=60s", "--endpoints", &member.endpoint()];
-    stdout(Command::new(RAFT_KV).args(flags).args(words.split_whitespace()).output().unwrap())
+    let flags = "--user=root:secret --command-timeout=60s";
+    raft_kv(flags).endpoints(&[member.endpoint()]).words(words).succeeds()
 }
 
 fn save(member: &Member, flags: &str) -> PathBuf {
     let file = member.folder.join("snapshot");
     let words = format!("--endpoints={} {flags} snapshot save", member.endpoint());
-    let printed = stdout(run(RAFT_KV, &words, &file));
+    let printed = stdout(run(BINARY, &words, &file));
     assert!(printed.starts_with(&format!("Snapshot saved at {}\n", file.display())), "{printed}");
     file
 }
@@ -62,7 +56,7 @@ fn start_restored(member: &mut Member, file: &Path, more: &[&str]) {
     if member.data_dir().exists() {
         fs::remove_dir_all(member.data_dir()).unwrap();
     }
-    stdout(run(RAFT_KV, &restore_words(member, more), file));
+    stdout(run(BINARY, &restore_words(member, more), file));
     member.start();
 }
 
@@ -167,7 +161,7 @@ async fn move_there_and_back(etcd: &Path) {
     put(&root, "last", 5000).await.unwrap();
     let expected = observe(theirs).await;
     let database = theirs.data_dir().join("member/snap/db");
-    assert_fails(&run(RAFT_KV, "snapshot status", &database), "stop the etcd");
+    assert_fails(&run(BINARY, "snapshot status", &database), "stop the etcd");
     theirs.terminate();
     assert_eq!(stdout(run(peer::program(), "bbolt check", &database)), "OK\n");
     ours.kill();
@@ -185,7 +179,7 @@ fn assert_same_reports(file: &Path) {
         for format in ["simple", "json", "fields", "table"] {
             let words = format!("{command} -w {format}");
             let expected = stdout(run(peer::program(), &format!("etcdutl {words}"), &copy));
-            assert_eq!(stdout(run(RAFT_KV, &words, file)), expected, "{words}");
+            assert_eq!(stdout(run(BINARY, &words, file)), expected, "{words}");
         }
     }
 }
@@ -250,7 +244,7 @@ fn members_restored_from_one_file_form_a_cluster_that_excludes_other_data() {
         wait_until_member_serves(&mut cluster.members[2]).await;
         cluster.members[..2].iter_mut().for_each(Member::kill);
         let without_quorum = save(&cluster.members[2], "");
-        assert!(stdout(run(RAFT_KV, "snapshot status", &without_quorum)).contains(", 3, 51, "));
+        assert!(stdout(run(BINARY, "snapshot status", &without_quorum)).contains(", 3, 51, "));
 
         // The third member first keeps its old data, then gets that of the other file.
         let [one, two, third] = &mut cluster.members[..] else { unreachable!() };
@@ -301,9 +295,9 @@ fn failed_save_or_restore_leaves_nothing() {
         assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
         let (whole, part) = (fs::read(&file).unwrap(), file.with_extension("part"));
         let words = format!("--endpoints={} snapshot save", member.endpoint());
-        assert_fails(&run(RAFT_KV, &words, &member.folder), "is not a file");
+        assert_fails(&run(BINARY, &words, &member.folder), "is not a file");
         member.pause();
-        let mut saving = Command::new(RAFT_KV).args(words.split(' ')).arg(&file).spawn().unwrap();
+        let mut saving = raft_kv(&words).arg(&file).spawn().unwrap();
         until("the save has begun", async || part.exists()).await;
         let saver = rustix::process::Pid::from_child(&saving);
         rustix::process::kill_process(saver, rustix::process::Signal::INT).unwrap();
@@ -312,7 +306,7 @@ fn failed_save_or_restore_leaves_nothing() {
         member.kill();
 
         let words = restore_words(member, &[]);
-        assert_fails(&run(RAFT_KV, &words, &file), "not empty");
+        assert_fails(&run(BINARY, &words, &file), "not empty");
         fs::remove_dir_all(member.data_dir()).unwrap();
         let mut flipped = whole.clone();
         flipped[whole.len() / 2] ^= 1;
@@ -323,7 +317,7 @@ fn failed_save_or_restore_leaves_nothing() {
             (b"text", "not a snapshot"),
         ] {
             fs::write(&file, bytes).unwrap();
-            assert_fails(&run(RAFT_KV, &words, &file), error);
+            assert_fails(&run(BINARY, &words, &file), error);
             assert!(!member.data_dir().exists());
         }
     });

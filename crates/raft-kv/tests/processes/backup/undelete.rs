@@ -1,6 +1,5 @@
 //! The command `undelete`, from a cluster's history and from its archive.
 
-use std::process::Command;
 use std::time::UNIX_EPOCH;
 
 use rustix::process::Signal;
@@ -8,7 +7,7 @@ use rustix::process::Signal;
 use crate::support::archive::{Archive, until_archived};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, connect};
-use crate::support::command::{assert_prints, client, put, stdout};
+use crate::support::command::{Run as _, assert_prints, client, put, raft_kv, stdout};
 use crate::support::running::Running;
 use crate::support::store::{self, grant, load, until};
 use crate::support::terminal::Terminal;
@@ -93,9 +92,8 @@ fn keys_written_between_the_plan_and_its_confirmation_are_kept() {
         for words in ["del --prefix key/", "put key/changed planned", "put key/deleted planned"] {
             stdout(client(&cluster, words).await);
         }
-        let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-        command.args(["--endpoints", &cluster.endpoints()[0], "undelete", "key/", "--overwrite"]);
-        let mut terminal = Terminal::run(command.arg(format!("--at={revision}")));
+        let mut command = raft_kv(&format!("undelete key/ --overwrite --at={revision}"));
+        let mut terminal = Terminal::run(command.endpoints(&cluster.endpoints()));
         terminal.wait_for("Write 4 keys?");
         for words in ["put key/changed new", "put key/created new", "del key/deleted"] {
             stdout(client(&cluster, words).await);
@@ -208,9 +206,8 @@ fn state_is_reported_and_mistaken_arguments_get_hints() {
             let output = client(&cluster, &format!("{command} key --at={now}")).await;
             assert_prints(&output, false, &[&format!("write @{now}")]);
         }
-        let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-        command.env("TZ", "Asia/Tokio").args(["--endpoints", &cluster.endpoints()[0]]);
-        let output = command.args(["undelete", "-y", "key", "--at=00:00"]).output().unwrap();
+        let mut command = raft_kv("undelete -y key --at=00:00");
+        let output = command.env("TZ", "Asia/Tokio").endpoints(&cluster.endpoints()).run();
         assert_prints(&output, false, &["TZ=Asia/Tokio is not a known time zone"]);
     });
 }

@@ -5,27 +5,16 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use crate::support::cluster::{Cluster, Kind, START_LIMIT};
+use crate::support::command::raft_kv;
 use crate::support::{block_on, terminal};
 
 const SLOW_BUILD: &str = "not fully optimised";
-
-fn raft_kv(words: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-    command
-        .args(words.split(' ').filter(|word| !word.is_empty()).map(|word| word.replace("''", "")));
-    let shells = std::env::vars_os().map(|(name, _)| name);
-    for name in shells.filter(|name| name.to_string_lossy().starts_with("ETCDCTL_")) {
-        command.env_remove(name);
-    }
-    command.env_remove("RAFTKV_ENDPOINTS").stdin(Stdio::null());
-    command
-}
 
 /// Creates a pipe without a reader.
 fn closed() -> Stdio {

@@ -1,29 +1,27 @@
 //! The binary behind links named `etcd`, `etcdctl` and `etcdutl`.
 
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use tempfile::TempDir;
 
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, wait_until_member_serves};
-use crate::support::command::{assert_prints, stdout};
+use crate::support::command::{BINARY, Run as _, assert_prints, isolated, stdout};
 
 /// Creates a directory with the three links.
 fn links() -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     for name in ["etcd", "etcdctl", "etcdutl"] {
-        std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_raft-kv"), folder.path().join(name))
-            .unwrap();
+        std::os::unix::fs::symlink(BINARY, folder.path().join(name)).unwrap();
     }
     folder
 }
 
 /// Runs a command line in the directory of the links.
 fn run(folder: &Path, line: &str) -> Output {
-    let mut words = line.split(' ');
-    let mut command = Command::new(folder.join(words.next().unwrap()));
-    command.args(words).env_clear().current_dir(folder).output().unwrap()
+    let (link, words) = line.split_once(' ').unwrap_or((line, ""));
+    isolated(folder.join(link)).words(words).env_clear().current_dir(folder).run()
 }
 
 #[test]

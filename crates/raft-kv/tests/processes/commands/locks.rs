@@ -1,7 +1,7 @@
 //! The commands `lock` and `elect`, when signals come and members stand still.
 
 use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use proto::etcdserverpb::RangeRequest;
@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind};
+use crate::support::command::{BINARY, Run as _, isolated, raft_kv};
 use crate::support::kv::Connection;
 use crate::support::store::until;
 use crate::support::terminal::wait;
@@ -22,11 +23,8 @@ const WHILE: Duration = Duration::from_millis(300);
 
 /// Runs `raft-kv lock a` for as long as its standard input is open.
 fn lock_command(endpoints: &[String]) -> Child {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-    command
-        .arg(format!("--endpoints={}", endpoints.join(",")))
-        .args(["lock", "a", "--", "sh", "-c"]);
-    command.arg("echo $ETCD_LOCK_KEY; cat");
+    let mut command = isolated(BINARY);
+    command.endpoints(endpoints).words("lock a -- sh -c").arg("echo $ETCD_LOCK_KEY; cat");
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()
 }
 
@@ -62,10 +60,9 @@ fn who_cannot_say_that_it_leads_does_not() {
     block_on(async {
         let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
         let endpoint = &cluster.endpoints()[0];
-        let mut elect = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-        elect.arg(format!("--endpoints={endpoint}")).args(["elect", "e", "me"]);
+
         let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
-        let output = elect.stdout(full).output().unwrap();
+        let output = raft_kv("elect e me").endpoints(&cluster.endpoints()).stdout(full).run();
         assert_eq!(output.status.code(), Some(1), "{output:?}");
         let range = RangeRequest { key: "e/".into(), range_end: "e0".into(), ..Default::default() };
         assert_eq!(Connection::new(endpoint, LIMIT).range(range).await.unwrap().count, 0);
@@ -112,11 +109,10 @@ fn a_leader_resigns_when_its_terminal_is_closed_unless_it_ignores_that() {
         let endpoint = &cluster.endpoints()[0];
         let keys = Connection::new(endpoint, LIMIT);
         for ignores in [false, true] {
-            let mut elect = Command::new("env");
+            let mut elect = isolated("env");
             elect.arg(if ignores { "--ignore-signal=HUP" } else { "--default-signal=HUP" });
-            elect.arg(env!("CARGO_BIN_EXE_raft-kv")).arg(format!("--endpoints={endpoint}"));
-            let mut elect =
-                elect.args(["elect", "e", "me"]).stdout(Stdio::piped()).spawn().unwrap();
+            elect.arg(BINARY).endpoints(&cluster.endpoints());
+            let mut elect = elect.words("elect e me").stdout(Stdio::piped()).spawn().unwrap();
             let key =
                 RangeRequest { key: until_locked(&mut elect).await.into(), ..Default::default() };
             kill_process(Pid::from_child(&elect), Signal::HUP).unwrap();
@@ -133,7 +129,7 @@ fn a_leader_resigns_when_its_terminal_is_closed_unless_it_ignores_that() {
 
 /// Starts `raft-kv` with these words, and with the default endpoint replaced by `default`.
 fn spawn(default: &str, words: &[&str]) -> Child {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
+    let mut command = isolated(BINARY);
     command.env("RAFTKV_ENDPOINTS", default).args(words).stdout(Stdio::piped()).spawn().unwrap()
 }
 

@@ -1,25 +1,16 @@
 //! Runs the playground as users do: at a terminal and from a pipe, with any variables that a shell
 //! may have set.
 
-use std::io::Write;
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::support::command::Run as _;
 use crate::support::playground::{data_dir, playground};
 use crate::support::ports::is_listening;
 use crate::support::terminal::{self, Terminal};
-
-/// Runs a command with these lines on a pipe.
-fn run(mut command: Command, lines: impl AsRef<[u8]>) -> Output {
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().unwrap();
-    child.stdin.take().unwrap().write_all(lines.as_ref()).unwrap();
-    child.wait_with_output().unwrap()
-}
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
@@ -49,7 +40,7 @@ fn the_prompt_is_about_its_own_members_whatever_the_shell_says() {
     command.envs([("ETCDCTL_WRITE_OUT", "nonsense"), ("ETCDCTL_DIAL_TIMEOUT", "nonsense")]);
     command
         .envs([("ETCD_ELECTION_TIMEOUT", "nonsense"), ("ETCD_INITIAL_CLUSTER_STATE", "nonsense")]);
-    let output = run(command, "put greeting hello\nget greeting\n");
+    let output = command.run_with_input("put greeting hello\nget greeting\n");
     let stdout = text(&output.stdout);
     assert!(stdout.contains("\nOK\n") && stdout.contains("\ngreeting\nhello\n"), "{output:?}");
     assert!(other_cluster.accept().is_err(), "the other cluster was asked");
@@ -59,7 +50,7 @@ fn the_prompt_is_about_its_own_members_whatever_the_shell_says() {
 fn lines_from_a_pipe_are_commands_with_their_input() {
     let folder = data_dir(1);
     let lines = "txn\nversion(\"a\") = \"0\"\n\nput a 1\n\n\nget a\nnonsense\nkill\nlog m1 x\ndowngrade cancel\nresume m1\nput a '\nkill m1\nmembers";
-    let output = run(playground(folder.path()), lines);
+    let output = playground(folder.path()).run_with_input(lines);
     let stdout = text(&output.stdout);
     for found in [
         "raft-kv> txn\nSUCCESS\n\nOK\nraft-kv> get a\na\n1\n",
@@ -81,14 +72,15 @@ fn lines_from_a_pipe_are_commands_with_their_input() {
 fn script_saved_on_windows_stores_the_same_values() {
     let folder = data_dir(1);
     let lines = "\u{feff}put a 1\u{a0}2\ntxn\n\nput ab 3\n\n\ng a --prefix\n".replace('\n', "\r\n");
-    let output = run(playground(folder.path()), lines);
+    let output = playground(folder.path()).run_with_input(lines);
     assert!(text(&output.stdout).contains("--prefix\na\n1\u{a0}2\nab\n3\n"), "{output:?}");
 }
 
 #[test]
 fn values_from_a_pipe_need_not_be_text() {
     let folder = data_dir(1);
-    let output = run(playground(folder.path()), b"put a '\xff \xfe'\nget a --print-value-only\n");
+    let output =
+        playground(folder.path()).run_with_input(b"put a '\xff \xfe'\nget a --print-value-only\n");
     let has_value = output.stdout.windows(5).any(|bytes| bytes == b"\n\xff \xfe\n");
     assert!(has_value, "{output:?}");
 }
@@ -96,21 +88,14 @@ fn values_from_a_pipe_need_not_be_text() {
 #[test]
 fn a_directory_says_how_many_members_it_has() {
     let folder = data_dir(2);
-    let mut command = playground(folder.path());
-    let refused = run(std::mem::replace(&mut command, playground(folder.path())), "");
+    let refused = playground(folder.path()).run_with_input("");
     assert!(refused.status.success(), "without --members, those of the directory: {refused:?}");
-    let refused = run(
-        {
-            command.arg("--members=5");
-            command
-        },
-        "",
-    );
+    let refused = playground(folder.path()).arg("--members=5").run_with_input("");
     let stderr = text(&refused.stderr);
     assert!(stderr.contains("a playground of 2 members; omit --members"), "{stderr}");
 
     std::fs::write(folder.path().join("members"), "my own list\n").unwrap();
-    let refused = run(playground(folder.path()), "");
+    let refused = playground(folder.path()).run_with_input("");
     let stderr = text(&refused.stderr);
     assert!(stderr.contains("does not list a playground's members"), "{stderr}");
     assert_eq!(std::fs::read_to_string(folder.path().join("members")).unwrap(), "my own list\n");
@@ -225,7 +210,7 @@ fn no_member_outlives_the_terminal_or_a_playground_that_is_killed() {
     no_member_is_left(folder.path());
 
     // What was written is there at the next start.
-    let output = run(playground(folder.path()), "get greeting\n");
+    let output = playground(folder.path()).run_with_input("get greeting\n");
     assert!(text(&output.stdout).contains("\ngreeting\nhello\n"), "{output:?}");
 }
 
@@ -243,10 +228,10 @@ fn ctrl_c_while_members_start_leaves_none() {
 fn members_are_added_replaced_and_removed_at_the_prompt() {
     let folder = data_dir(1);
     let lines = "put a kept\nremove m1\nadd\nreplace m1\nremove m2\n";
-    let output = run(playground(folder.path()), lines);
+    let output = playground(folder.path()).run_with_input(lines);
     assert!(text(&output.stderr).contains("not enough started members"), "{output:?}");
     assert!(text(&output.stdout).contains("m3 (voter): up to date"), "{output:?}");
-    let stdout = text(&run(playground(folder.path()), "get a\nmember status\n").stdout);
+    let stdout = text(&playground(folder.path()).run_with_input("get a\nmember status\n").stdout);
     assert!(stdout.contains("\nkept\n") && stdout.contains("m3, voter (leader)"), "{stdout}");
     assert_eq!(stdout.matches("gone, safe to stop").count(), 2, "{stdout}");
 }
@@ -256,7 +241,7 @@ fn demo_has_sample_data_and_the_address_of_the_console_is_printed() {
     let folder = data_dir(1);
     let mut command = playground(folder.path());
     command.arg("--demo");
-    let output = run(command, "ls /registry/\n");
+    let output = command.run_with_input("ls /registry/\n");
     let printed = text(&output.stdout);
     assert!(output.status.success() && printed.contains("600 keys  /registry/pods/"), "{output:?}");
     assert!(printed.contains("the console: http://127.0.0.1:"), "{printed}");

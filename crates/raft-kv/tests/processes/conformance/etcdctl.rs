@@ -5,11 +5,12 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use crate::support::cluster::{Cluster, Kind};
+use crate::support::command::{BINARY, Run as _, isolated};
 use crate::support::{block_on, peer};
 
 /// A command: arguments, separated by blanks (`_` in an argument is a blank, `LEASE` is the lease that was granted last), and
@@ -183,18 +184,13 @@ struct Seen {
 impl Program {
     fn run(&self, line: &Line, cluster: &Cluster, id: &mut String) -> Seen {
         let (words, input) = line;
-        let mut command = Command::new(&self.path);
+        let mut command = isolated(&self.path);
         let words_given = words.split(' ').map(|word| word.replace('_', " "));
         command
             .args(self.first)
             .args(words_given.map(|word| word.replace("LEASE", id).replace("MEMBER", id)));
-        command.arg(format!("--endpoints={}", cluster.endpoints().join(",")));
-        command.env("ETCDCTL_API", "3");
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().unwrap();
-        // A command that reads no input may be gone already.
-        let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
-        let done = child.wait_with_output().unwrap();
+        let done =
+            command.endpoints(&cluster.endpoints()).env("ETCDCTL_API", "3").run_with_input(input);
         let stderr = String::from_utf8_lossy(&done.stderr).into_owned();
         let stdout = String::from_utf8_lossy(&done.stdout);
         if let Some(granted) = stdout.strip_prefix("lease ").filter(|text| text.contains("granted"))
@@ -223,8 +219,8 @@ impl Program {
 impl Program {
     /// Watches until a line has `last` in it.
     fn watch(&self, words: &str, last: &str, cluster: &Cluster) -> Vec<String> {
-        let mut command = Command::new(&self.path);
-        command.args(self.first).arg(format!("--endpoints={}", cluster.endpoints().join(",")));
+        let mut command = isolated(&self.path);
+        command.args(self.first).endpoints(&cluster.endpoints());
         let (words, input) = words.split_once(" < ").unwrap_or((words, ""));
         command.args(words.split(' ')).env("ETCDCTL_API", "3").stdout(Stdio::piped());
         let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
@@ -318,7 +314,7 @@ fn etcdctl() -> Program {
 
 /// Returns Debian's etcdctl 3.4, which must be on the path.
 fn etcdctl_of_debian() -> Program {
-    let version = Command::new("etcdctl").arg("version").env("ETCDCTL_API", "3").output();
+    let version = isolated("etcdctl").arg("version").env("ETCDCTL_API", "3").output();
     let version = version.expect("this test needs `etcdctl` on the PATH");
     let version = String::from_utf8_lossy(&version.stdout);
     assert!(version.contains("etcdctl version: 3.4"), "this test needs etcdctl 3.4: {version}");
@@ -387,7 +383,7 @@ fn etcdctl_3_4_prints_what_it_prints_with_etcd() {
 #[ignore = "needs Go, to build etcd"]
 fn our_command_line_prints_what_etcdctl_prints() {
     let etcdctl = etcdctl();
-    let ours = Program { path: env!("CARGO_BIN_EXE_raft-kv").into(), first: &[] };
+    let ours = Program { path: BINARY.into(), first: &[] };
     block_on(async { compare((&ours, Kind::RaftKv), (&etcdctl, Kind::Etcd), true).await });
 }
 

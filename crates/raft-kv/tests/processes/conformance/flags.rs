@@ -3,11 +3,12 @@
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use Verdict::{Refused, RefusedHere, Taken, TakenHere};
 
 use crate::support::cluster::free_port;
+use crate::support::command::{BINARY, isolated};
 use crate::support::peer;
 
 /// The programs that accept a value, and why they differ.
@@ -180,10 +181,9 @@ const STARTS: &[(&str, Verdict)] = &[
 /// Runs `program` with the flags of a row until it prints one of these texts, or ends; returns
 /// whether it printed one.
 fn says(program: &Path, command: &str, flags: &[&str], words: &[&str]) -> bool {
-    let mut process = Command::new(program)
+    let mut process = isolated(program)
         .arg(command)
         .args(flags)
-        .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()
@@ -237,8 +237,7 @@ fn differences(program: &Path, command: &str, expected: fn(Verdict) -> bool) -> 
 
 #[test]
 fn values_are_taken_as_the_table_says() {
-    let program = Path::new(env!("CARGO_BIN_EXE_raft-kv"));
-    let differences = differences(program, "server", Verdict::here);
+    let differences = differences(Path::new(BINARY), "server", Verdict::here);
     assert!(differences.is_empty(), "not so here: {differences:#?}");
 }
 

@@ -1,13 +1,12 @@
 //! Compares the bytes of `-w protobuf` with those of etcdctl.
 
-use std::io::Write;
 use std::path::Path;
-use std::process::{Command, Stdio};
 
 use prost::Message;
 use proto::etcdserverpb::MemberAddResponse;
 
 use crate::support::cluster::{Cluster, Kind, connect, wait_until_member_serves};
+use crate::support::command::{BINARY, Run as _, isolated};
 use crate::support::store::grant;
 use crate::support::{block_on, peer};
 
@@ -66,15 +65,11 @@ async fn run_script(cluster: &mut Cluster, program: &Path, first: &[&str]) -> Ve
     let (own, mut added, mut results) = (format!("{:x}", status.leader), String::new(), Vec::new());
     for line in SCRIPT {
         let (words, input) = line.split_once(" < ").unwrap_or((line, ""));
-        let mut command = Command::new(program);
+        let mut command = isolated(program);
         command.args(first).args(["-w", "protobuf", "--endpoints", &member.endpoint()]);
         let words = words.replace("FIRST", &own).replace("MEMBER", &added);
         command.args(words.replace("PORT", &unused_port).split(' '));
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-        let mut child = command.spawn().unwrap();
-        // A command that reads no input may have exited already.
-        let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
-        let mut output = child.wait_with_output().unwrap();
+        let mut output = command.run_with_input(input);
         if words.starts_with("member add") {
             // The new ID is random, and decides the order of the list.
             let mut response = MemberAddResponse::decode(&output.stdout[..]).unwrap();
@@ -97,7 +92,7 @@ fn protobuf_output_equals_that_of_etcdctl() {
         let mut cluster = Cluster::new(Kind::RaftKv, 1, &["--bcrypt-cost=4"]);
         // The second member never starts. It only reserves a port.
         cluster.add();
-        let ours = run_script(&mut cluster, env!("CARGO_BIN_EXE_raft-kv").as_ref(), &[]).await;
+        let ours = run_script(&mut cluster, BINARY.as_ref(), &[]).await;
         let theirs = run_script(&mut cluster, peer::program(), &["etcdctl"]).await;
         for ((line, ours), theirs) in SCRIPT.iter().zip(ours).zip(theirs) {
             assert_eq!(ours, theirs, "{line}");

@@ -3,10 +3,12 @@
 use std::fs::File;
 use std::io::{Read as _, Seek as _};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Child;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+
+use crate::support::command::{BINARY, Run as _, isolated};
 
 /// Timeout of a command that must succeed. It includes a catch-up over a slow link.
 pub const COMMAND_LIMIT: Duration = Duration::from_secs(120);
@@ -14,7 +16,7 @@ pub const COMMAND_LIMIT: Duration = Duration::from_secs(120);
 /// Returns the path of the program that members and commands run.
 pub fn program() -> PathBuf {
     let given = std::env::var_os("RAFT_KV_BINARY").filter(|path| !path.is_empty());
-    given.map_or(env!("CARGO_BIN_EXE_raft-kv").into(), PathBuf::from)
+    given.map_or(BINARY.into(), PathBuf::from)
 }
 
 /// The whole environment of commands: certificates, the archive, and endpoints.
@@ -54,10 +56,10 @@ impl Shell {
     /// Runs the blank-separated `words`, and kills the command after `limit`.
     pub async fn run(&self, words: &str, limit: Duration) -> Finished {
         let [stdout, stderr] = [(); 2].map(|()| tempfile::tempfile().unwrap());
-        let mut command = Command::new(program());
-        command.env_clear().envs(self.0.clone()).args(words.split_whitespace());
+        let mut command = isolated(program());
+        command.env_clear().envs(self.0.clone()).words(words);
         command.stdout(stdout.try_clone().unwrap()).stderr(stderr.try_clone().unwrap());
-        let mut process = Process(command.stdin(Stdio::null()).spawn().unwrap());
+        let mut process = Process(command.spawn().unwrap());
         let start = Instant::now();
         while process.0.try_wait().unwrap().is_none() && start.elapsed() < limit {
             tokio::time::sleep(Duration::from_millis(20)).await;

@@ -7,6 +7,7 @@ use proto::etcdserverpb as pb;
 
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
+use crate::support::command::{Run as _, raft_kv};
 use crate::support::kv::Connection;
 
 /// The members by their roles: one loses its disk, one lags with an intact disk, one has
@@ -166,8 +167,7 @@ fn member_stops_when_a_restored_majority_has_another_history() {
         cluster.members[WHOLE].start();
         let join = is_excluded(&mut cluster.members[WHOLE], "another history").await;
         assert_eq!(get(&cluster, 1).await, "after the restore");
-        let mut doctor = std::process::Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-        let report = doctor.arg("doctor").arg(cluster.members[WHOLE].data_dir()).output().unwrap();
+        let report = raft_kv("doctor").arg(cluster.members[WHOLE].data_dir()).run();
         assert!(String::from_utf8(report.stdout).unwrap().contains("will refuse to start"));
         // A --join that stayed in its flags must not discard the only copy of those writes.
         cluster.members[WHOLE].flags.push(join);

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use proto::etcdserverpb as pb;
 
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
+use crate::support::command::{Run as _, raft_kv};
 use crate::support::kv::Connection;
 use crate::support::{block_on, run_alone};
 
@@ -67,10 +67,8 @@ fn get(address: &str, path: &str) -> String {
 }
 
 /// Runs a command on the directories of these members. Returns its output, or else its error.
-fn run(arguments: &[&str], members: &[Member]) -> Result<String, String> {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-    let output = command.args(arguments).args(members.iter().map(Member::data_dir)).output();
-    let output = output.unwrap();
+fn run(words: &str, members: &[Member]) -> Result<String, String> {
+    let output = raft_kv(words).args(members.iter().map(Member::data_dir)).run();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     if output.status.success() { Ok(text) } else { Err(text) }
 }
@@ -106,14 +104,14 @@ fn sole_voter_restores_an_entry_from_its_learner() {
     block_on(async {
         let cluster = &mut Cluster::start(Kind::RaftKv, 1, &[]).await;
         let (endpoint, learner) = (cluster.members[0].endpoint(), cluster.add());
-        let mut add = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-        add.args(["--endpoints", &endpoint, "member", "add", &learner.name, "--learner"]);
-        assert!(add.args(["--peer-urls", &learner.peer_url()]).output().unwrap().status.success());
+        let words =
+            format!("member add {} --learner --peer-urls {}", learner.name, learner.peer_url());
+        raft_kv(&words).endpoints(&[endpoint]).succeeds();
         learner.start();
         wait_until_member_serves(learner).await;
         write_and_stop(cluster).await;
         corrupt_entry(&cluster.members[0], 1);
-        let said = run(&["doctor"], &cluster.members[..1]).unwrap_err();
+        let said = run("doctor", &cluster.members[..1]).unwrap_err();
         assert!(said.contains("will wait for its learners"), "{said}");
         cluster.members[0].start();
         cluster.members[0].says(WAITING, 0).await;
@@ -129,7 +127,7 @@ fn sole_member_rebuilds_a_batch_head_as_doctor_predicts() {
         let cluster = &mut Cluster::start(Kind::RaftKv, 1, &[]).await;
         write_and_stop(cluster).await;
         flip(&cluster.members[0].files_dir().join(SEGMENT), |_| 4096 + 40);
-        let said = run(&["doctor"], &cluster.members).unwrap_err();
+        let said = run("doctor", &cluster.members).unwrap_err();
         assert!(said.contains("will rebuild the corrupt parts from its own files"), "{said}");
         cluster.members[0].start();
         cluster.wait_until_serving().await;
@@ -144,10 +142,10 @@ fn recover_discards_readable_entries_only_with_the_flag() {
         write_and_stop(cluster).await;
         corrupt_entry(&cluster.members[0], 1);
         let before = contents(&cluster.members[0]);
-        let said = run(&["recover", "--new-cluster"], &cluster.members).unwrap_err();
+        let said = run("recover --new-cluster", &cluster.members).unwrap_err();
         assert!(said.contains("add --discard-readable-data. Nothing was changed"), "{said}");
         assert!(contents(&cluster.members[0]) == before);
-        run(&["recover", "--new-cluster", "--discard-readable-data"], &cluster.members).unwrap();
+        run("recover --new-cluster --discard-readable-data", &cluster.members).unwrap();
         cluster.members[0].start();
         cluster.wait_until_serving().await;
         assert_eq!(count(&cluster.members[0]).await, 1);
@@ -185,9 +183,9 @@ fn corrupt_data_files_at_all_members_are_restored_by_a_start_and_by_recover() {
         }
 
         corrupt_all(cluster);
-        let said = run(&["recover", "--new-cluster"], &cluster.members[..1]).unwrap_err();
+        let said = run("recover --new-cluster", &cluster.members[..1]).unwrap_err();
         assert!(said.contains("--discard-readable-data"), "{said}");
-        let said = run(&["recover", "--new-cluster"], &cluster.members).unwrap();
+        let said = run("recover --new-cluster", &cluster.members).unwrap();
         let is_chosen =
             |it: &&mut Member| said.contains(&format!("{} is now the", it.data_dir().display()));
         let chosen = cluster.members.iter_mut().find(is_chosen).unwrap();

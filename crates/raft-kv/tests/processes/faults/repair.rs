@@ -9,7 +9,7 @@
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 use std::time::Instant;
 
 use memchr::memmem;
@@ -17,6 +17,7 @@ use proto::etcdserverpb as pb;
 use splitmix64::SplitMix64;
 
 use crate::support::cluster::{Cluster, Kind, START_LIMIT, wait_until_member_serves};
+use crate::support::command::{Run as _, raft_kv};
 use crate::support::files::{SECTOR, damage};
 use crate::support::kv::Connection;
 use crate::support::store::until;
@@ -43,7 +44,7 @@ async fn hash(endpoint: &str, revision: i64) -> u32 {
 }
 
 fn output_of(command: &str, dir: &Path) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_raft-kv")).arg(command).arg(dir).output().unwrap()
+    raft_kv(command).arg(dir).run()
 }
 
 /// Returns what `raft-kv doctor` says, unless the files changed meanwhile so that it cannot tell.

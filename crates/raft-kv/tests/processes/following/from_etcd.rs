@@ -11,7 +11,7 @@ use tokio::task::LocalSet;
 
 use super::{check_rights, programs};
 use crate::support::cluster::Kind;
-use crate::support::command::{assert_prints, run, stdout};
+use crate::support::command::{assert_prints, isolated, run, stdout};
 use crate::support::history::Recording;
 use crate::support::site::{RELAY, Site, assert_delivers, put};
 use crate::support::store::until;
@@ -218,7 +218,7 @@ fn lifted_fence_is_raised_again_and_clients_can_return_to_etcd() {
         stdout(own.run(&format!("snapshot save {file}")).await);
         let member = &mut etcd.cluster.members[0];
         std::fs::remove_dir_all(member.data_dir()).unwrap();
-        let mut restore = std::process::Command::new(peer::program());
+        let mut restore = isolated(peer::program());
         restore.args(["etcdutl", "snapshot", "restore", &file]).args(member.restore_flags());
         stdout(restore.output().unwrap());
         member.start();

@@ -3,7 +3,6 @@
 //! Each test has its own network namespace and name server, and each process its own `resolv.conf`.
 
 use std::net::Ipv4Addr;
-use std::process::Command;
 
 use rcgen::CertificateParams;
 use server::identity::member_id;
@@ -11,6 +10,7 @@ use server::urls::Url;
 
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member, wait_until_member_serves};
+use crate::support::command::{BINARY, isolated};
 use crate::support::name_server::NameServer;
 use crate::support::network::Network;
 use crate::support::pki::Ca;
@@ -58,8 +58,8 @@ impl Site {
     /// Runs `raft-kv`; leading `NAME=value` words are variables. Returns its status and all output.
     fn run(&self, line: &str) -> (i32, String) {
         let wrapper = self.wrapper();
-        let mut command = Command::new(&wrapper[0]);
-        command.args(&wrapper[1..]).arg(env!("CARGO_BIN_EXE_raft-kv")).current_dir(&self.folder);
+        let mut command = isolated(&wrapper[0]);
+        command.args(&wrapper[1..]).arg(BINARY).current_dir(&self.folder);
         for word in line.split(' ') {
             match word.split_once('=').filter(|_| word.starts_with("ETCD")) {
                 Some((name, value)) => command.env(name, value),

@@ -13,12 +13,13 @@ use splitmix64::SplitMix64;
 
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member, free_port};
+use crate::support::command::raft_kv;
 use crate::support::kv::Connection;
 use crate::support::program::deep_txn;
 
 /// Runs a command to its end; a member that serves instead is killed, and the test fails.
 fn run(mut command: Command) -> Output {
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
     let start = Instant::now();
     while child.try_wait().unwrap().is_none() {
@@ -83,8 +84,8 @@ fn with_flags(member: &Member, changed: &[(&str, &str)]) -> Command {
         flags.retain(|flag| !flag.starts_with(&prefix));
         flags.push(format!("{prefix}{value}"));
     }
-    let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-    command.arg("server").args(flags);
+    let mut command = raft_kv("server");
+    command.args(flags);
     command
 }
 
@@ -179,8 +180,8 @@ fn second_process_is_refused(member: &Member) {
     forcing.arg("--force-new-cluster");
     refused(forcing, &words);
     for flags in [&[][..], &["--new-cluster"]] {
-        let mut recover = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-        recover.arg("recover").arg(&data_dir).args(flags);
+        let mut recover = raft_kv("recover");
+        recover.arg(&data_dir).args(flags);
         refused(recover, &words);
     }
 }

@@ -1,9 +1,8 @@
 //! The folder `member` of a data directory, as runbooks, etcd and earlier releases treat it.
 
-use std::process::Command;
-
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member};
+use crate::support::command::{BINARY, Run as _, isolated};
 use crate::support::members::{is_refused, run, succeeds};
 
 /// Returns a stopped member that has the value `later`, and `saved` in its file `backup.db`.
@@ -24,9 +23,7 @@ fn shell(member: &Member, script: &str) {
     flags.retain(|flag| !flag.starts_with("--data-dir"));
     let restore = format!("\"$0\" snapshot restore backup.db {} --data-dir=$1", flags.join(" "));
     let script = format!("restore() {{ {restore}; }}; {script}");
-    let mut command = Command::new("sh");
-    command.args(["-ec", &script, env!("CARGO_BIN_EXE_raft-kv")]).current_dir(&member.folder);
-    let output = command.output().unwrap();
+    let output = isolated("sh").args(["-ec", &script, BINARY]).current_dir(&member.folder).run();
     assert!(output.status.success(), "{script}: {output:?}");
 }
 

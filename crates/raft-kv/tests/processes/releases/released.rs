@@ -6,7 +6,7 @@
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Output;
 
 use flate2::read::GzDecoder;
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use crate::support::archive::{Archive, until_archived};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member};
-use crate::support::command::{assert_prints, put, stdout};
+use crate::support::command::{Run as _, assert_prints, put, raft_kv, stdout};
 use crate::support::store::until;
 
 /// Distance in bytes at which `tests/released/record` XORs a file with itself.
@@ -310,11 +310,9 @@ fn query(member: &Member, args: &[&str]) -> Value {
 }
 
 fn run(member: &Member, args: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_raft-kv"))
+    raft_kv("--command-timeout=30s --dial-timeout=30s -w json")
         .env_clear()
-        .args(["--endpoints", &member.endpoint(), "--command-timeout=30s", "--dial-timeout=30s"])
-        .args(["-w", "json"])
+        .endpoints(&[member.endpoint()])
         .args(args)
-        .output()
-        .unwrap()
+        .run()
 }

@@ -9,6 +9,7 @@ use proto::etcdserverpb::{self as pb, AlarmType};
 use tonic::Code;
 
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
+use crate::support::command::{BINARY, Run as _, isolated};
 use crate::support::kv::{Connection, status};
 use crate::support::store::{alarms, all_keys, delete_and_compact, fill, load, put, until};
 use crate::support::{block_on, peer};
@@ -25,13 +26,13 @@ fn page(member: &Member, path: &str) -> String {
 }
 
 fn output(mut program: Command, member: &Member, words: &str) -> String {
-    let done = program.args(words.split(' ')).args(["--endpoints", &member.endpoint()]).output();
+    let done = program.words(words).endpoints(&[member.endpoint()]).run();
     // etcdctl's protobuf library varies the number of spaces on purpose.
-    String::from_utf8(done.unwrap().stdout).unwrap().replace("  ", " ")
+    String::from_utf8(done.stdout).unwrap().replace("  ", " ")
 }
 
 fn cli(member: &Member, words: &str) -> String {
-    output(Command::new(env!("CARGO_BIN_EXE_raft-kv")), member, words)
+    output(isolated(BINARY), member, words)
 }
 
 async fn change(connection: &Connection, action: AlarmAction, alarm: AlarmType) -> String {
@@ -91,7 +92,7 @@ async fn responses_under_alarms(kind: Kind) -> Vec<String> {
         }
         seen.extend(behaviour(member, &connection).await);
         for words in ["alarm list", "alarm list -w json", "alarm list -w fields --hex"] {
-            let mut etcdctl = Command::new(peer::program());
+            let mut etcdctl = isolated(peer::program());
             etcdctl.arg("etcdctl");
             assert_eq!(cli(member, words), output(etcdctl, member, words), "{words}");
         }

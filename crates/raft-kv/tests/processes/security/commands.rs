@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
-use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
@@ -13,13 +12,13 @@ use rustix::process::Signal;
 
 use super::Secured;
 use crate::support::cluster::{Cluster, Kind};
+use crate::support::command::{BINARY, Run as _, isolated, raft_kv};
 use crate::support::pki::certificates;
 use crate::support::playground::{data_dir, playground};
 use crate::support::store::until;
 use crate::support::terminal::Terminal;
 use crate::support::{block_on, peer};
 
-const RAFT_KV: &str = env!("CARGO_BIN_EXE_raft-kv");
 /// The flags of a client that runs in the directory of the certificates.
 const ROOT: &str = "--cacert=ca.crt --cert=client-root.crt --key=client-root.key";
 const ALICE: &str = "--cacert=ca.crt --cert=client-alice.crt --key=client-alice.key";
@@ -110,22 +109,13 @@ auth disable";
 
 /// Prepares a command in `folder`, without the variables of the shell that runs the tests.
 fn command(program: &Path, folder: &Path, words: &str) -> Command {
-    let mut command = Command::new(program);
-    command.env_clear().current_dir(folder);
-    command.args(words.split(' ').map(|word| word.replace("''", "")));
+    let mut command = isolated(program);
+    command.env_clear().current_dir(folder).words(words);
     command
 }
 
-fn run(mut command: Command, input: &str) -> Output {
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().unwrap();
-    // A command that reads no input may have exited already.
-    let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
-    child.wait_with_output().unwrap()
-}
-
-fn raft_kv(secured: &Secured, words: &str) -> Command {
-    let mut command = command(RAFT_KV.as_ref(), secured.certificates.path(), words);
+fn client(secured: &Secured, words: &str) -> Command {
+    let mut command = command(BINARY.as_ref(), secured.certificates.path(), words);
     command.env("ETCDCTL_ENDPOINTS", secured.cluster.endpoints().join(","));
     command.env("ETCDCTL_COMMAND_TIMEOUT", "60s");
     command
@@ -146,11 +136,11 @@ async fn transcript(program: &Path, first: &str, kind: Kind) -> Vec<String> {
     let at = format!("{first}{ROOT} --endpoints={}", secured.cluster.endpoints()[0]);
     let command =
         |words: &str| command(program, secured.certificates.path(), &format!("{at} {words}"));
-    until("the cluster supports users", async || run(command("auth disable"), "").status.success())
+    until("the cluster supports users", async || command("auth disable").run().status.success())
         .await;
     let result = |line: &str| {
         let (words, input) = line.split_once(" < ").unwrap_or((line, ""));
-        let output = run(command(words), &format!("{input}\n"));
+        let output = command(words).run_with_input(format!("{input}\n"));
         let stderr = String::from_utf8_lossy(&output.stderr);
         let error = stderr.lines().last().and_then(|line| line.split_once("etcdserver: "));
         let error = error.filter(|_| !output.status.success()).map_or("", |(_, message)| message);
@@ -178,7 +168,7 @@ fn masked(text: &str) -> String {
 #[ignore = "needs Go, to build etcd"]
 fn auth_user_and_role_commands_match_etcdctl() {
     block_on(async {
-        let ours = transcript(RAFT_KV.as_ref(), "", Kind::under_test()).await;
+        let ours = transcript(BINARY.as_ref(), "", Kind::under_test()).await;
         let theirs = transcript(peer::program(), "etcdctl ", Kind::Etcd).await;
         let differences = ours.iter().zip(&theirs).filter(|(ours, theirs)| ours != theirs);
         let differences: Vec<_> =
@@ -226,19 +216,19 @@ fn commands_accept_tls_and_user_flags_and_variables() {
             ("--command-timeout=1s", "get a", "", 1, "If the server uses TLS"),
         ] {
             assert_prints(
-                &run(raft_kv(&secured, &format!("{flags} {words}")), input),
+                &client(&secured, &format!("{flags} {words}")).run_with_input(input),
                 code,
                 expected,
             );
         }
-        let mut get = raft_kv(&secured, "get a");
+        let mut get = client(&secured, "get a");
         get.envs([("ETCDCTL_CERT", "client-alice.crt"), ("ETCDCTL_KEY", "client-alice.key")]);
         get.envs([
             ("SSL_CERT_FILE", "ca.crt"),
             ("ETCDCTL_USER", "bob"),
             ("ETCDCTL_PASSWORD", "secret"),
         ]);
-        let output = run(get, "");
+        let output = get.run();
         assert!(output.stdout == b"a\n1\n" && output.stderr.is_empty(), "{output:?}");
     });
 }
@@ -250,7 +240,7 @@ fn bench_logs_in_again_after_token_is_revoked() {
         let root = secured.enable_auth().await;
         let words =
             "--user=bob:secret bench put --key-prefix=b/ --warm-up=0s --duration=10m --rate=200";
-        let mut bench = raft_kv(&secured, &format!("{ALICE} {words} --quiet"));
+        let mut bench = client(&secured, &format!("{ALICE} {words} --quiet"));
         let bench = bench.stdout(Stdio::piped()).spawn().unwrap();
         let revision = async || root.get("a").await.unwrap().header.unwrap().revision;
         until("the load runs", async || revision().await > 2).await;
@@ -268,8 +258,8 @@ fn bench_logs_in_again_after_token_is_revoked() {
 fn password_prompt_does_not_echo_and_restores_terminal() {
     block_on(async {
         let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
-        let mut put = Command::new(RAFT_KV);
-        put.args(["put", "k", "v", "--user=bob", "--endpoints", &cluster.endpoints()[0]]);
+        let mut put = raft_kv("put k v --user=bob");
+        put.endpoints(&cluster.endpoints());
         let mut terminal = Terminal::run(&put);
         terminal.wait_for("Password: ");
         terminal.type_keys("hunter2\n");
@@ -289,7 +279,7 @@ fn files(folder: &Path) -> BTreeMap<OsString, Vec<u8>> {
 }
 
 fn cert(folder: &Path, words: &str) -> Output {
-    run(command(RAFT_KV.as_ref(), folder, &format!("cert --dir=. {words}")), "")
+    command(BINARY.as_ref(), folder, &format!("cert --dir=. {words}")).run()
 }
 
 #[test]
@@ -346,11 +336,11 @@ fn secure_playground_adds_member_and_stays_secure() {
     let folder = data_dir(1);
     let mut secure = playground(folder.path());
     secure.arg("--secure");
-    let output = run(secure, "put a 1\nadd\nmember list\nmember status\n");
+    let output = secure.run_with_input("put a 1\nadd\nmember list\nmember status\n");
     for expected in ["--cacert=", "\nOK\n", "started, m2, https://", "m2, voter"] {
         assert_prints(&output, 0, expected);
     }
-    let output = run(playground(folder.path()), "get a\n");
+    let output = playground(folder.path()).run_with_input("get a\n");
     assert_prints(&output, 0, "\na\n1\n");
     assert_prints(&output, 0, "--endpoints=https://");
 }
@@ -359,8 +349,7 @@ fn secure_playground_adds_member_and_stays_secure() {
 fn secure_playground_rejects_data_of_plain_one() {
     let folder = data_dir(1);
     fs::create_dir(folder.path().join("m1")).unwrap();
-    let mut secure = playground(folder.path());
-    secure.arg("--secure");
-    assert_prints(&run(secure, ""), 1, "holds a playground without TLS");
+    let output = playground(folder.path()).arg("--secure").run_with_input("");
+    assert_prints(&output, 1, "holds a playground without TLS");
     assert!(!folder.path().join("certs").exists());
 }

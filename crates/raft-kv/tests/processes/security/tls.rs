@@ -4,7 +4,6 @@ use std::cell::Cell;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::Command;
 use std::sync::Arc;
 
 use raft_kv_client::{Client, Get, Options, Tls};
@@ -14,6 +13,7 @@ use time::{Duration, OffsetDateTime};
 
 use super::replace;
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, free_port};
+use crate::support::command::{Run as _, raft_kv};
 use crate::support::pki::{Ca, Leaf, fields, secured, start};
 use crate::support::store::until;
 use crate::support::{block_on, http2};
@@ -358,10 +358,7 @@ fn recover_refuses_while_a_member_with_tls_runs() {
         let mut cluster = secured(&Ca::new(), 3, &[]);
         start(&mut cluster).await;
         cluster.members[0].terminate();
-        let mut recover = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-        let output =
-            recover.args(["recover", "--new-cluster"]).arg(cluster.members[0].data_dir()).output();
-        let output = output.unwrap();
+        let output = raft_kv("recover --new-cluster").arg(cluster.members[0].data_dir()).run();
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && error.contains("running"), "{output:?}");
     });

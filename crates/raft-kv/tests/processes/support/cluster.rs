@@ -2,12 +2,13 @@
 
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use server::settings::LocalMember;
 
+use super::command::{BINARY, isolated};
 use super::kv::Connection;
 pub use super::ports::free_port;
 use super::store::until;
@@ -35,10 +36,7 @@ impl Kind {
 
     fn command(self, program: Option<&Path>) -> Command {
         match self {
-            Kind::RaftKv => {
-                let own = Path::new(env!("CARGO_BIN_EXE_raft-kv"));
-                with_death_of_parent(program.unwrap_or(own), "server")
-            }
+            Kind::RaftKv => with_death_of_parent(program.unwrap_or(Path::new(BINARY)), "server"),
             Kind::Etcd => with_death_of_parent(program.unwrap_or_else(|| peer::program()), "etcd"),
         }
     }
@@ -49,11 +47,11 @@ impl Kind {
 fn with_death_of_parent(program: &Path, argument: &str) -> Command {
     let setpriv = Path::new("/usr/bin/setpriv");
     if !setpriv.exists() {
-        let mut command = Command::new(program);
+        let mut command = isolated(program);
         command.arg(argument);
         return command;
     }
-    let mut command = Command::new(setpriv);
+    let mut command = isolated(setpriv);
     command.args(["--pdeathsig", "KILL", "--"]).arg(program).arg(argument);
     command
 }
@@ -165,11 +163,11 @@ impl Member {
     pub fn command(&self) -> Command {
         let mut command = self.kind.command(self.program.as_deref());
         if let [program, arguments @ ..] = self.wrapper.as_slice() {
-            let mut outer = Command::new(program);
+            let mut outer = isolated(program);
             outer.args(arguments).arg(command.get_program()).args(command.get_args());
             command = outer;
         }
-        command.args(&self.flags).stdin(Stdio::null()).env_remove("ETCDCTL_API");
+        command.args(&self.flags);
         command
     }
 

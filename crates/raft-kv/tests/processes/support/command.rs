@@ -1,17 +1,85 @@
-//! Runs the program under test.
+//! Builds and runs commands of the program under test, and of the programs that it is compared with.
 
+use std::ffi::OsStr;
+use std::io::Write as _;
 use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 
 use super::cluster::Cluster;
 
-/// Runs the program without blocking the test's other tasks.
+/// The path of the program under test.
+pub const BINARY: &str = env!("CARGO_BIN_EXE_raft-kv");
+
+/// Prepares a command with empty input, and without the variables `ETCD*` and `RAFTKV_*` of the shell
+/// that runs the tests, because they could name a real cluster or change a default.
+pub fn isolated(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars_os() {
+        if ["ETCD", "RAFTKV_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+            command.env_remove(name);
+        }
+    }
+    command.stdin(Stdio::null());
+    command
+}
+
+/// Prepares an [`isolated`] command of the program under test, with these [`Run::words`].
+pub fn raft_kv(words: &str) -> Command {
+    let mut command = isolated(BINARY);
+    command.words(words);
+    command
+}
+
+/// The steps that tests need besides those of [`Command`].
+pub trait Run {
+    /// Adds blank-separated arguments. `''` is an empty argument.
+    fn words(&mut self, words: &str) -> &mut Self;
+
+    /// Adds the flag `--endpoints`.
+    fn endpoints(&mut self, endpoints: &[String]) -> &mut Self;
+
+    /// Waits for the command to exit, with any status.
+    fn run(&mut self) -> Output;
+
+    /// Writes `input` to the command, and waits for it to exit, with any status.
+    fn run_with_input(&mut self, input: impl AsRef<[u8]>) -> Output;
+
+    /// Waits for the command to exit with status 0, and returns its standard output.
+    #[track_caller]
+    fn succeeds(&mut self) -> String {
+        stdout(self.run())
+    }
+}
+
+impl Run for Command {
+    fn words(&mut self, words: &str) -> &mut Command {
+        self.args(words.split_whitespace().map(|word| word.replace("''", "")))
+    }
+
+    fn endpoints(&mut self, endpoints: &[String]) -> &mut Command {
+        self.arg(format!("--endpoints={}", endpoints.join(",")))
+    }
+
+    fn run(&mut self) -> Output {
+        self.output().unwrap()
+    }
+
+    fn run_with_input(&mut self, input: impl AsRef<[u8]>) -> Output {
+        self.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = self.spawn().unwrap();
+        // A command that reads no input may have exited already.
+        let _ = child.stdin.take().unwrap().write_all(input.as_ref());
+        child.wait_with_output().unwrap()
+    }
+}
+
+/// Runs the program without blocking the test's other tasks. `variables`, each `NAME=value`, are its
+/// whole environment, so that no proxy or cloud account is ever used.
 pub async fn run(variables: &[String], words: &str) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
+    let mut command = raft_kv(words);
     command.env_clear().envs(variables.iter().filter_map(|it| it.split_once('=')));
-    command.args(words.split_whitespace()).stdin(Stdio::null());
-    tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap()
+    tokio::task::spawn_blocking(move || command.run()).await.unwrap()
 }
 
 /// Runs a client command with the blank-separated `words`.

@@ -1,17 +1,18 @@
 //! Steps and checks for clusters whose members join, move or must not start.
 
-use std::process::Command;
 use std::time::Instant;
 
 use raft_kv_client::Client;
 
 use super::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
+use super::command::{Run as _, raft_kv};
 
 /// Runs a command of the program. Returns its output, or its errors if it fails.
 pub fn run(cluster: &Cluster, words: &str) -> Result<String, String> {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-    command.args(words.split(' ')).arg("--command-timeout=20s");
-    let output = command.env("RAFTKV_ENDPOINTS", cluster.endpoints().join(",")).output().unwrap();
+    let output = raft_kv(words)
+        .arg("--command-timeout=20s")
+        .env("RAFTKV_ENDPOINTS", cluster.endpoints().join(","))
+        .run();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use raft_kv_client::{Client, Options, Tls};
 use rcgen::{
@@ -14,6 +13,7 @@ use tempfile::TempDir;
 use time::{Duration, OffsetDateTime};
 
 use super::cluster::{Cluster, Kind, Member, START_LIMIT};
+use super::command::{Run as _, raft_kv};
 
 /// A certificate authority. All have the same name, as those that kubeadm creates.
 pub struct Ca(CertifiedIssuer<'static, KeyPair>);
@@ -149,11 +149,8 @@ pub async fn start(cluster: &mut Cluster) {
 /// Runs `raft-kv cert` in a new directory, for the members m1 to m3 and the users root and alice.
 pub fn certificates() -> TempDir {
     let folder = tempfile::tempdir().unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-    command
-        .args("cert --member m1 --member m2 --member m3 --client root --client alice".split(' '));
-    let output = command.arg("--dir").arg(folder.path()).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
+    let words = "cert --member m1 --member m2 --member m3 --client root --client alice --dir";
+    raft_kv(words).arg(folder.path()).succeeds();
     folder
 }
 

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use super::cluster::free_port;
+use super::command::raft_kv;
 
 /// Creates a data directory with ports of its own for each member, so that tests may run side by
 /// side.
@@ -16,7 +17,7 @@ pub fn data_dir(members: usize) -> tempfile::TempDir {
 }
 
 pub fn playground(data_dir: &Path) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-    command.arg("playground").arg("--data-dir").arg(data_dir);
+    let mut command = raft_kv("playground --data-dir");
+    command.arg(data_dir);
     command
 }

@@ -1,12 +1,14 @@
 //! A client command that runs beside a test.
 
 use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::timeout;
+
+use super::command::{BINARY, Run as _, isolated};
 
 /// The time after which a wait for a command fails.
 pub const LIMIT: Duration = Duration::from_secs(30);
@@ -19,8 +21,8 @@ pub struct Running {
 
 impl Running {
     pub fn start(endpoints: &[String], words: &str) -> Running {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-        command.arg(format!("--endpoints={}", endpoints.join(","))).args(words.split(' '));
+        let mut command = isolated(BINARY);
+        command.endpoints(endpoints).words(words);
         let (output, writer) = std::io::pipe().unwrap();
         command.stdin(Stdio::piped()).stdout(writer.try_clone().unwrap()).stderr(writer);
         let (sender, lines) = unbounded_channel();

@@ -1,7 +1,7 @@
 //! A cluster with mutual TLS that follows another, or that another follows.
 
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 use std::rc::Rc;
 
 use proto::health::health_check_response::ServingStatus;
@@ -11,7 +11,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::cluster::{Cluster, Kind, START_LIMIT};
-use super::command::{assert_prints, client, stdout};
+use super::command::{BINARY, Run as _, assert_prints, client, isolated, stdout};
 use super::kv::Connection;
 use super::pki::{certificates, require_tls};
 use super::store::until;
@@ -235,9 +235,9 @@ pub async fn check_raised_revision(program: Option<&Path>) {
     source.kill();
     let member = &source.cluster.members[0];
     std::fs::remove_dir_all(member.data_dir()).unwrap();
-    let mut restore = Command::new(program.unwrap_or(Path::new(env!("CARGO_BIN_EXE_raft-kv"))));
+    let mut restore = isolated(program.unwrap_or(Path::new(BINARY)));
     restore.args(["snapshot", "restore", &file, "--bump-revision=100", "--mark-compacted"]);
-    stdout(restore.args(member.restore_flags()).output().unwrap());
+    restore.args(member.restore_flags()).succeeds();
     source.start();
     source.succeeds("get key-a").await;
     let root = source.client("root");

@@ -36,7 +36,10 @@ impl Terminal {
         session.arg("--ctty").arg(command.get_program()).args(command.get_args());
         session.env("TERM", "xterm");
         for (name, value) in command.get_envs() {
-            session.env(name, value.unwrap_or_default());
+            match value {
+                Some(value) => session.env(name, value),
+                None => session.env_remove(name),
+            };
         }
         session.stdin(slave.try_clone().unwrap());
         let child = session.stdout(slave.try_clone().unwrap()).stderr(slave).spawn().unwrap();
