@@ -24,7 +24,7 @@ use tokio::sync::mpsc::unbounded_channel;
 
 use crate::support::cluster::Kind;
 use crate::support::command::{Run as _, raft_kv};
-use crate::support::kv::Connection;
+use crate::support::kv::{Connection, get_request};
 use crate::support::peer;
 use crate::support::site::{PASSWORD, RELAY, Site, put};
 use crate::support::store::{self, until};
@@ -78,7 +78,7 @@ async fn check_rights(kind: Kind, program: Option<&Path>) {
         assert!(user.follow_status().await.is_err() && user.fence(0, false).await.is_err());
     }
     let forged = own.connections("alice")[0].with_token("forged");
-    let private = pb::RangeRequest { key: "closed".into(), ..Default::default() };
+    let private = get_request("closed");
     assert_eq!(forged.range(private).await.unwrap_err().code(), Code::Unauthenticated);
     let members = own.client("root").member_list(true).await.unwrap().members;
     assert!(members[0].client_urls[0].ends_with(&own.cluster.members[0].endpoint()));

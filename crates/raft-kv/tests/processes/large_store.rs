@@ -22,7 +22,7 @@ use crate::support::cluster::{
     Cluster, Kind, Member, connect, peak_memory, wait_until_member_serves,
 };
 use crate::support::command::{BINARY, Run as _, assert_prints, client, isolated, put, stdout};
-use crate::support::kv::{Connection, status};
+use crate::support::kv::{Connection, get_request, status};
 use crate::support::reports::sum;
 use crate::support::store::{all_keys, delete_and_compact, op, until};
 use crate::support::{block_on, print_note, run_alone};
@@ -41,7 +41,7 @@ fn key(number: usize) -> Bytes {
 }
 
 fn get(number: usize) -> pb::RangeRequest {
-    pb::RangeRequest { key: key(number), ..Default::default() }
+    get_request(key(number))
 }
 
 impl Data {

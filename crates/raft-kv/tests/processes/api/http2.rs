@@ -18,7 +18,7 @@ use crate::support::http2::{
     Answer, Client, DATA, END_HEADERS, END_STREAM, Frames, HEADERS, RST_STREAM, answer, block,
     fields, frame, framed, with,
 };
-use crate::support::kv::Connection;
+use crate::support::kv::{Connection, get_request, put_request};
 use crate::support::{block_on, peer, print_note, raise_open_file_limit, run_alone};
 
 const LIMIT: Duration = Duration::from_secs(20);
@@ -26,7 +26,7 @@ const RANGE: &str = "/etcdserverpb.KV/Range";
 const PUT: &str = "/etcdserverpb.KV/Put";
 
 fn get(key: &str) -> Vec<u8> {
-    pb::RangeRequest { key: key.to_owned().into(), ..Default::default() }.encode_to_vec()
+    get_request(key).encode_to_vec()
 }
 
 fn zipped(bytes: &[u8]) -> Vec<u8> {
@@ -475,7 +475,7 @@ fn a_flood_of_given_up_requests_holds_nobody_up() {
         let connection = Connection::new(&endpoint, LIMIT);
         let mut meanwhile = 0;
         while !flood.is_finished() {
-            let put = pb::PutRequest { key: "b".into(), ..Default::default() };
+            let put = put_request("b", "");
             connection.put(put).await.unwrap();
             meanwhile += 1;
         }

@@ -8,9 +8,8 @@ use std::process::Output;
 use proto::etcdserverpb as pb;
 use raft_kv_client::{Client, Watch};
 
-use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
+use crate::support::cluster::{Cluster, Kind, Member, connect, wait_until_member_serves};
 use crate::support::command::{BINARY, Run as _, isolated, raft_kv, stdout};
-use crate::support::kv::Connection;
 use crate::support::store::{delete_and_compact, grant, load, put, puts, until};
 use crate::support::{block_on, peer};
 
@@ -26,10 +25,6 @@ fn run(program: impl AsRef<Path>, words: &str, path: &Path) -> Output {
 fn assert_fails(output: &Output, text: &str) {
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success() && error.contains(text), "{text}: {output:?}");
-}
-
-fn connect(member: &Member) -> Connection {
-    Connection::new(&member.endpoint(), START_LIMIT)
 }
 
 /// Runs a client command as root, and returns its output.

@@ -22,7 +22,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
 use crate::support::cluster::{Cluster, Kind};
-use crate::support::kv::{Connection, status};
+use crate::support::kv::{Connection, get_request, put_request, status};
 use crate::support::store::until;
 use crate::support::{block_on, run_alone};
 
@@ -239,7 +239,7 @@ fn who_gives_up_while_its_claim_is_written_leaves_the_queue() {
         sleep(WHILE / 3).await;
         followers.iter().for_each(|member| member.resume());
         // It is behind the claim in the log.
-        clients.keys.put(PutRequest { key: "b".into(), ..Default::default() }).await.unwrap();
+        clients.keys.put(put_request("b", "")).await.unwrap();
         clients.until_exists("a/12", false).await;
     });
 }
@@ -367,7 +367,7 @@ fn who_lost_a_lock_writes_nothing_that_is_guarded_by_its_revision() {
         for (key, revision) in &lost {
             assert!(!write_guarded(&clients[0].keys, key, *revision, "late").await);
         }
-        let guarded = RangeRequest { key: "guarded".into(), ..Default::default() };
+        let guarded = get_request("guarded");
         assert_eq!(clients[0].keys.range(guarded).await.unwrap().kvs[0].value, "current");
     });
 }
@@ -391,14 +391,14 @@ fn who_asks_for_the_owner_of_a_name_with_many_keys_holds_up_nobody_else() {
             clients.keys.txn(txn).await.unwrap();
         }
         let other = Connection::new(endpoint, LIMIT);
-        other.range(RangeRequest { key: "b".into(), ..Default::default() }).await.unwrap();
+        other.range(get_request("b")).await.unwrap();
         let mut asked = tokio::task::JoinSet::new();
         for _ in 0..ASKED {
             let mut election = clients.election.clone();
             asked.spawn(async move { election.leader(LeaderRequest { name: "a".into() }).await });
         }
         asked.join_next().await.unwrap().unwrap().unwrap();
-        other.range(RangeRequest { key: "b".into(), ..Default::default() }).await.unwrap();
+        other.range(get_request("b")).await.unwrap();
         let mut answered = 1;
         while let Some(answer) = asked.try_join_next() {
             answer.unwrap().unwrap();

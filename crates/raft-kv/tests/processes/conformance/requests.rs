@@ -18,7 +18,7 @@ use splitmix64::SplitMix64;
 
 use crate::support::cluster::{Cluster, Kind, START_LIMIT};
 use crate::support::comparison::{Answered, difference};
-use crate::support::kv::Connection;
+use crate::support::kv::{Connection, get_request, put_request};
 use crate::support::program::{Program, Step};
 use crate::support::sides::Sides;
 use crate::support::{block_on, count_from_env, print_note, repeat, seed};
@@ -320,9 +320,9 @@ fn ranges_in_a_nested_transaction_may_answer_more_than_a_write() {
         let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
         let connection = Connection::new(&cluster.endpoints()[0], LIMIT);
         let value = vec![b'v'; 300_000];
-        let put = pb::PutRequest { key: "a".into(), value: value.into(), ..Default::default() };
+        let put = put_request("a", value);
         connection.put(put).await.unwrap();
-        let range = pb::RangeRequest { key: "a".into(), ..Default::default() };
+        let range = get_request("a");
         let op = pb::RequestOp { request: Some(Op::RequestRange(range)) };
         let inner = pb::TxnRequest { success: vec![op; 127], ..Default::default() };
         let nested = pb::RequestOp { request: Some(Op::RequestTxn(inner)) };
@@ -350,7 +350,7 @@ fn a_delete_to_the_end_conflicts_with_a_put() {
         let cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
         for endpoint in cluster.endpoints() {
             let connection = Connection::new(&endpoint, LIMIT);
-            let put = pb::PutRequest { key: "b".into(), value: "1".into(), ..Default::default() };
+            let put = put_request("b", "1");
             connection.put(put.clone()).await.unwrap();
             for ignore_value in [false, true] {
                 let value = if ignore_value { "".into() } else { put.value.clone() };
@@ -367,7 +367,7 @@ fn a_delete_to_the_end_conflicts_with_a_put() {
                 assert_eq!(refusal.code(), tonic::Code::InvalidArgument);
                 assert_eq!(refusal.message(), "etcdserver: duplicate key given in txn request");
             }
-            let range = pb::RangeRequest { key: "b".into(), ..Default::default() };
+            let range = get_request("b");
             assert_eq!(connection.range(range).await.unwrap().kvs[0].value, "1");
         }
     });

@@ -12,7 +12,7 @@ use raft_kv_client::{Client, Error, Event, Options, Watch};
 use tokio::time::timeout;
 
 use crate::support::cluster::{Cluster, Member, START_LIMIT, wait_until_member_serves};
-use crate::support::kv::Connection;
+use crate::support::kv::{Connection, get_request};
 use crate::support::run_alone;
 
 /// Length of the values, in bytes: few and long, so that entries take much space and little time.
@@ -55,10 +55,7 @@ async fn assert_equal_hashes(cluster: &Cluster) {
     for endpoint in &endpoints {
         let connection = Connection::new(endpoint, START_LIMIT);
         // A linearizable read first: then the member has applied the revision.
-        connection
-            .range(pb::RangeRequest { key: "key/0".into(), ..Default::default() })
-            .await
-            .unwrap();
+        connection.range(get_request("key/0")).await.unwrap();
         let answer = connection.hash_kv(revision).await.unwrap();
         hashes.push((answer.hash, answer.compact_revision, answer.hash_revision));
     }

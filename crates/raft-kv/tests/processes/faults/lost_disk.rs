@@ -3,12 +3,10 @@
 
 use std::path::Path;
 
-use proto::etcdserverpb as pb;
-
 use crate::support::block_on;
-use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
+use crate::support::cluster::{Cluster, Kind, Member, connect, wait_until_member_serves};
 use crate::support::command::{Run as _, raft_kv};
-use crate::support::kv::Connection;
+use crate::support::kv::{get_request, put_request};
 
 /// The members by their roles: one loses its disk, one lags with an intact disk, one has
 /// everything.
@@ -17,22 +15,16 @@ const LAGGING: usize = 1;
 const WHOLE: usize = 2;
 
 async fn put(cluster: &Cluster, at: usize, value: &str) {
-    let connection = Connection::new(&cluster.endpoints()[at], START_LIMIT);
-    let (key, value) = ("key".into(), value.to_owned().into());
-    connection.put(pb::PutRequest { key, value, ..Default::default() }).await.unwrap();
+    connect(&cluster.members[at]).put(put_request("key", value.to_owned())).await.unwrap();
 }
 
 async fn get(cluster: &Cluster, at: usize) -> String {
-    let connection = Connection::new(&cluster.endpoints()[at], START_LIMIT);
-    let request = pb::RangeRequest { key: "key".into(), ..Default::default() };
-    let answer = connection.range(request).await.unwrap();
+    let answer = connect(&cluster.members[at]).range(get_request("key")).await.unwrap();
     String::from_utf8(answer.kvs[0].value.to_vec()).unwrap()
 }
 
 async fn get_absent(cluster: &Cluster, at: usize) {
-    let connection = Connection::new(&cluster.endpoints()[at], START_LIMIT);
-    let request = pb::RangeRequest { key: "key".into(), ..Default::default() };
-    assert_eq!(connection.range(request).await.unwrap().kvs, []);
+    assert_eq!(connect(&cluster.members[at]).range(get_request("key")).await.unwrap().kvs, []);
 }
 
 /// Waits until a member has exited with an error, and returns the `--join` flag that it advises.

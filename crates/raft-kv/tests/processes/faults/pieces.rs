@@ -7,19 +7,15 @@ use std::path::{Path, PathBuf};
 
 use proto::etcdserverpb as pb;
 
-use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
+use crate::support::cluster::{
+    Cluster, Kind, Member, START_LIMIT, connect, wait_until_member_serves,
+};
 use crate::support::command::{Run as _, raft_kv};
-use crate::support::kv::Connection;
+use crate::support::kv::{Connection, put_request};
 use crate::support::{block_on, run_alone};
 
 const SEGMENT: &str = "0000000000000001.wal";
 const WAITING: &str = "waiting for a member that has the corrupt data";
-
-async fn put(member: &Member, key: &str, value: Vec<u8>) {
-    let request =
-        pb::PutRequest { key: key.to_owned().into(), value: value.into(), ..Default::default() };
-    Connection::new(&member.endpoint(), START_LIMIT).put(request).await.unwrap();
-}
 
 /// Counts the keys with a linearizable read, so the member has applied all writes afterwards.
 async fn count(member: &Member) -> i64 {
@@ -31,7 +27,8 @@ async fn count(member: &Member) -> i64 {
 /// Writes four keys, with the values `value 0` to `value 3`, and stops the cluster.
 async fn write_and_stop(cluster: &mut Cluster) {
     for number in 0..4 {
-        put(&cluster.members[0], &format!("{number}"), format!("value {number}").into()).await;
+        let put = put_request(format!("{number}"), format!("value {number}"));
+        connect(&cluster.members[0]).put(put).await.unwrap();
     }
     for member in &cluster.members {
         assert_eq!(count(member).await, 4);
@@ -160,7 +157,8 @@ fn corrupt_data_files_at_all_members_are_restored_by_a_start_and_by_recover() {
         let mut keys = 0;
         // Until the logs are cut, a start does not depend on a checkpoint.
         while dirs.iter().any(|dir| dir.join(SEGMENT).exists()) {
-            put(&cluster.members[0], &format!("{keys}"), vec![keys as u8; 256 << 10]).await;
+            let put = put_request(format!("{keys}"), vec![keys as u8; 256 << 10]);
+            connect(&cluster.members[0]).put(put).await.unwrap();
             keys += 1;
         }
         let mut files: Vec<PathBuf> = paths(&dirs[0]).collect();

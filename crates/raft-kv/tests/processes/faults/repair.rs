@@ -19,7 +19,7 @@ use splitmix64::SplitMix64;
 use crate::support::cluster::{Cluster, Kind, START_LIMIT, wait_until_member_serves};
 use crate::support::command::{Run as _, raft_kv};
 use crate::support::files::{SECTOR, damage};
-use crate::support::kv::Connection;
+use crate::support::kv::{Connection, get_request, put_request};
 use crate::support::store::until;
 use crate::support::{block_on, count_from_env, run_alone, seed};
 
@@ -31,15 +31,14 @@ const PUTS: usize = 300;
 
 async fn put(connection: &Connection, number: usize) -> i64 {
     let (key, value) = (format!("key/{}", number % 20), vec![number as u8; VALUE_BYTES]);
-    let request = pb::PutRequest { key: key.into(), value: value.into(), ..Default::default() };
-    connection.put(request).await.unwrap().header.unwrap().revision
+    connection.put(put_request(key, value)).await.unwrap().header.unwrap().revision
 }
 
 /// Returns a hash of everything that a member has at a revision.
 async fn hash(endpoint: &str, revision: i64) -> u32 {
     let connection = Connection::new(endpoint, START_LIMIT);
     // A linearizable read first: then the member has applied the revision.
-    connection.range(pb::RangeRequest { key: "key".into(), ..Default::default() }).await.unwrap();
+    connection.range(get_request("key")).await.unwrap();
     connection.hash_kv(revision).await.unwrap().hash
 }
 
@@ -175,11 +174,11 @@ fn a_member_whose_memory_changes_is_outvoted_and_serves_the_right_value_again() 
         let (leader, endpoints) = (cluster.leader().await, cluster.endpoints());
         let (faulty, writer) = ((leader + 1) % 3, Connection::new(&endpoints[leader], START_LIMIT));
         let read = async || {
-            let request = pb::RangeRequest { key: "a".into(), ..Default::default() };
+            let request = get_request("a");
             let found = Connection::new(&endpoints[faulty], START_LIMIT).range(request).await;
             found.unwrap().kvs.remove(0).value
         };
-        let request = pb::PutRequest { key: "a".into(), value: VALUE.into(), ..Default::default() };
+        let request = put_request("a", VALUE);
         writer.put(request).await.unwrap();
         assert_eq!(read().await, VALUE);
         change_memory(cluster.members[faulty].process_id(), VALUE.as_bytes(), b'?');
@@ -191,7 +190,7 @@ fn a_member_whose_memory_changes_is_outvoted_and_serves_the_right_value_again() 
             target_union: Some(pb::compare::TargetUnion::Value(VALUE.into())),
             ..Default::default()
         };
-        let put_b = pb::PutRequest { key: "b".into(), ..Default::default() };
+        let put_b = put_request("b", "");
         let success =
             vec![pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put_b)) }];
         let txn = pb::TxnRequest { compare: vec![is_unchanged], success, failure: Vec::new() };

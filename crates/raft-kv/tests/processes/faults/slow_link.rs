@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use proto::etcdserverpb as pb;
 
 use crate::support::cluster::{Cluster, Kind};
-use crate::support::kv::{Connection, status};
+use crate::support::kv::{Connection, get_request, status};
 use crate::support::network::Network;
 use crate::support::{print_note, run_alone};
 
@@ -75,7 +75,7 @@ async fn slowest_read(endpoint: String) -> Duration {
     let mut slowest = Duration::ZERO;
     while start.elapsed() < DURATION {
         let asked = Instant::now();
-        let range = pb::RangeRequest { key: "other".into(), ..Default::default() };
+        let range = get_request("other");
         connection.range(range).await.expect("reads are served beside large values");
         slowest = slowest.max(asked.elapsed());
         tokio::time::sleep(Duration::from_millis(20)).await;

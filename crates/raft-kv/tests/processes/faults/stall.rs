@@ -6,11 +6,9 @@
 use std::process::Command;
 use std::time::Duration;
 
-use proto::etcdserverpb as pb;
-
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, START_LIMIT, wait_until_member_serves};
-use crate::support::kv::Connection;
+use crate::support::kv::{Connection, get_request, put_request};
 
 const SYNCS_BEFORE_STALL: u64 = 100;
 /// Duration of one sync once the disk stalls, in microseconds.
@@ -18,10 +16,6 @@ const STALL_MICROS: u64 = 2_000_000;
 /// Number of reads that must complete during one put. A read that waited for a sync would complete
 /// at most once per sync.
 const READS_PER_PUT: usize = 20;
-
-fn put(n: u64) -> pb::PutRequest {
-    pb::PutRequest { key: "key".into(), value: n.to_string().into(), ..Default::default() }
-}
 
 #[test]
 #[ignore = "needs strace, and permission to trace"]
@@ -58,10 +52,11 @@ fn reads_continue_while_the_disk_stalls() {
 /// Sends one put, and counts the linearizable reads that complete before it does.
 async fn reads_during_put(connection: &Connection, n: u64) -> usize {
     let writer = connection.clone();
-    let write = tokio::spawn(async move { writer.put(put(n)).await.unwrap() });
+    let write =
+        tokio::spawn(async move { writer.put(put_request("key", n.to_string())).await.unwrap() });
     let mut reads = 0;
     while !write.is_finished() {
-        let range = pb::RangeRequest { key: "key".into(), ..Default::default() };
+        let range = get_request("key");
         connection.range(range).await.unwrap();
         reads += 1;
         tokio::time::sleep(Duration::from_millis(10)).await;

@@ -12,7 +12,7 @@ use super::proxy::{FREEZE, Proxy};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, connect};
 use crate::support::command::{assert_prints, client};
-use crate::support::kv::Connection;
+use crate::support::kv::{Connection, get_request};
 use crate::support::site::RELAY;
 use crate::support::store::{self, until};
 
@@ -32,7 +32,7 @@ fn late_and_empty_frames_close_no_connection_of_a_relay_or_a_client() {
         let (_source, proxy, own) = relay_behind_proxy(true).await;
         let read = async |endpoint: &str| {
             let connection = Connection::secured(endpoint, &Options::default());
-            let range = pb::RangeRequest { key: "key".into(), ..Default::default() };
+            let range = get_request("key");
             for n in 0..1100 {
                 let result = connection.range(range.clone()).await;
                 assert!(result.is_ok(), "call {n} at {endpoint}: {result:?}");

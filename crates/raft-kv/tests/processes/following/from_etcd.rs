@@ -13,6 +13,7 @@ use super::{check_rights, programs};
 use crate::support::cluster::Kind;
 use crate::support::command::{assert_prints, isolated, run, stdout};
 use crate::support::history::Recording;
+use crate::support::kv::put_request;
 use crate::support::site::{RELAY, Site, assert_delivers, put};
 use crate::support::store::until;
 use crate::support::{block_on, count_from_env, peer, print_note, seed};
@@ -109,7 +110,7 @@ async fn move_under_load(program: Option<&Path>, victims: Victims, seed: u64) ->
     lock.unlock().await.unwrap();
 
     // The lock has made revision 2.
-    let claim = replica::put(pb::PutRequest { key: "lock".into(), ..Default::default() });
+    let claim = replica::put(put_request("lock", ""));
     let answer = Some(Answer::Done(Outcome::Put { prev: None }, Revision(2)));
     let request = Request::Command(Command::Put(claim));
     history.push(Operation { client: u32::MAX, call: 0, end: Some(0), request, answer });

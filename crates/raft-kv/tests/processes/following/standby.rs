@@ -1,12 +1,12 @@
 //! A Raft-KV cluster follows another.
 
-use proto::etcdserverpb::RangeRequest;
 use raft_kv_client::{Code, Get, Put, Watch};
 
 use super::browses;
 use crate::support::block_on;
 use crate::support::cluster::Kind;
 use crate::support::command::{assert_prints, run, stdout};
+use crate::support::kv::get_request;
 use crate::support::pki::{Ca, fields};
 use crate::support::site::{PASSWORD, Site, assert_delivers, check_raised_revision, put};
 use crate::support::store::until;
@@ -221,7 +221,7 @@ fn tokens_end_with_their_password_and_with_authentication() {
         let source = source().await;
         let mut standby = source.start_follower(1, &[]).await;
         let (connection, root) = (standby.connections("alice").remove(0), source.client("root"));
-        let read = || RangeRequest { key: "key".into(), ..Default::default() };
+        let read = || get_request("key");
         let alice = connection.with_token(&connection.login("alice", PASSWORD).await.unwrap());
         let bob = connection.with_token(&connection.login("bob", PASSWORD).await.unwrap());
         root.user_change_password("alice", "another").await.unwrap();

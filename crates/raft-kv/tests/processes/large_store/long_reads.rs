@@ -1,6 +1,8 @@
 //! Reads that take as long as the disk is large delay no other client, and end with their own.
 
 use super::*;
+use crate::support::cluster::connect;
+use crate::support::kv::put_request;
 
 const DATA: Data = Data { keys: 15_000, value_bytes: 4000 };
 /// Number of passes over all values in one transaction.
@@ -18,7 +20,7 @@ fn sorts_by_value_delay_no_list_and_end_with_their_clients() {
 
 #[test]
 fn sorts_in_writes_delay_no_list_and_end_with_their_clients() {
-    let put = pb::PutRequest { key: "other".into(), ..Default::default() };
+    let put = put_request("other", "");
     // A write with more ranges is refused for its cost.
     let success = [vec![op(Request::RequestPut(put))], sorts(24)].concat();
     block_on(check(pb::TxnRequest { success, ..Default::default() }));

@@ -14,7 +14,7 @@ use splitmix64::SplitMix64;
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member, free_port};
 use crate::support::command::raft_kv;
-use crate::support::kv::Connection;
+use crate::support::kv::{Connection, get_request, put_request};
 use crate::support::program::deep_txn;
 
 /// Runs a command to its end; a member that serves instead is killed, and the test fails.
@@ -139,7 +139,7 @@ fn a_damaged_data_directory_is_refused_untouched_if_nobody_can_help() {
         flipped_byte_is_refused(&cluster.members[0]);
         cluster.members[0].start();
         cluster.wait_until_serving().await;
-        let range = pb::RangeRequest { key: "key-99".into(), ..Default::default() };
+        let range = get_request("key-99");
         assert_eq!(connection.range(range).await.unwrap().kvs[0].value, value);
     });
 }
@@ -160,7 +160,7 @@ fn a_foreign_or_locked_data_directory_is_refused_untouched() {
 
         cluster.members.iter_mut().for_each(Member::start);
         cluster.wait_until_serving().await;
-        let range = pb::RangeRequest { key: "key-99".into(), ..Default::default() };
+        let range = get_request("key-99");
         assert_eq!(connection.range(range).await.unwrap().kvs[0].value, value);
     });
 }
@@ -251,7 +251,7 @@ fn garbage_on_the_ports_stops_no_member() {
             assert!(!member.log().contains("invariant violated"), "{} panicked", member.name);
         }
         let connection = Connection::new(&cluster.endpoints()[2], Duration::from_secs(60));
-        let put = pb::PutRequest { key: "a".into(), value: "1".into(), ..Default::default() };
+        let put = put_request("a", "1");
         connection.put(put).await.unwrap();
     });
 }

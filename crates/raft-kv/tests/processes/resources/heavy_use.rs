@@ -15,7 +15,7 @@ use tonic::Status;
 
 use crate::support::cluster::{Cluster, Kind, START_LIMIT};
 use crate::support::http2::{self, fields};
-use crate::support::kv::Connection;
+use crate::support::kv::{Connection, get_request};
 use crate::support::run_alone;
 use crate::support::store::{Watch, all_keys, delete_all, grant, load, op, put, puts, until};
 
@@ -232,7 +232,7 @@ fn multiplied_work_is_refused_and_changes_nothing() {
         let sort_order = pb::range_request::SortOrder::Descend.into();
         let sorted = pb::RangeRequest { sort_order, keys_only: true, ..all_keys() };
         assert!(refusal(scans(sorted)).await.contains("more than 200000 sorted or filtered keys"));
-        let get = op(RequestRange(pb::RangeRequest { key: "k".into(), ..Default::default() }));
+        let get = op(RequestRange(get_request("k")));
         let too_many = "etcdserver: too many operations in txn request";
         assert_eq!(refusal(vec![get; 100_001]).await, too_many);
         assert_eq!(count(&connection, all_keys()).await, 10_000);

@@ -13,21 +13,13 @@ use proto::etcdserverpb as pb;
 
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
 use crate::support::http2::{Client, with};
-use crate::support::kv::{self, Connection};
+use crate::support::kv::{self, Connection, get_request, put_request};
 use crate::support::{block_on, print_note, raise_open_file_limit, run_alone};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// Timeout of a put or get beside the load that keeps the member busy.
 const LIMIT: Duration = Duration::from_secs(30);
-
-fn put(key: &str, value: impl Into<Bytes>) -> pb::PutRequest {
-    pb::PutRequest { key: key.to_owned().into(), value: value.into(), ..Default::default() }
-}
-
-fn get(key: &str) -> pb::RangeRequest {
-    pb::RangeRequest { key: key.to_owned().into(), ..Default::default() }
-}
 
 /// A member's process that the test started itself; killed when dropped.
 struct Process(Child);
@@ -77,10 +69,10 @@ fn a_log_that_nobody_reads_holds_nobody_up() {
         for n in 0..CONNECTIONS {
             drop(TcpStream::connect(member.endpoint()).unwrap());
             if n % 100 == 0 {
-                connection.put(put("key", "value")).await.unwrap();
+                connection.put(put_request("key", "value")).await.unwrap();
             }
         }
-        connection.put(put("key", "last")).await.unwrap();
+        connection.put(put_request("key", "last")).await.unwrap();
         process.terminate();
         let mut log = String::new();
         process.0.stderr.take().unwrap().read_to_string(&mut log).unwrap();
@@ -163,7 +155,7 @@ fn idle_connections_leave_the_member_its_own_files() {
         cluster.wait_until_serving().await;
         let leader = cluster.leader().await;
         let connection = Connection::new(&cluster.endpoints()[leader], LIMIT);
-        connection.put(put("key", "value")).await.unwrap();
+        connection.put(put_request("key", "value")).await.unwrap();
 
         let mut idle = Vec::new();
         for member in &cluster.members {
@@ -174,7 +166,7 @@ fn idle_connections_leave_the_member_its_own_files() {
         }
         // Segments are rolled meanwhile.
         for _ in 0..2 * SEGMENT_BYTES / VALUE_BYTES {
-            connection.put(put("key", vec![b'v'; VALUE_BYTES])).await.unwrap();
+            connection.put(put_request("key", vec![b'v'; VALUE_BYTES])).await.unwrap();
         }
         let member = &cluster.members[leader];
         is_told(member, PREFACE, "too many connections");
@@ -251,30 +243,36 @@ fn answers_that_nobody_takes_are_bounded() {
         let mut cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
         let member = &cluster.members[0];
         let connection = Connection::new(&member.endpoint(), LIMIT);
-        connection.put(put("large", vec![b'v'; MEGABYTE])).await.unwrap();
+        connection.put(put_request("large", vec![b'v'; MEGABYTE])).await.unwrap();
         let mut greedy = Vec::new();
-        let stream = pb::RangeRequest { range_end: "\0".into(), ..get("large") };
-        let reads =
-            pb::RequestOp { request: Some(pb::request_op::Request::RequestRange(get("large"))) };
+        let stream = pb::RangeRequest { range_end: "\0".into(), ..get_request("large") };
+        let reads = pb::RequestOp {
+            request: Some(pb::request_op::Request::RequestRange(get_request("large"))),
+        };
         let txn = pb::TxnRequest { success: vec![reads], ..Default::default() };
-        let previous = pb::PutRequest { prev_kv: true, ..put("large", vec![b'v'; MEGABYTE]) };
+        let previous =
+            pb::PutRequest { prev_kv: true, ..put_request("large", vec![b'v'; MEGABYTE]) };
         for (path, message, times) in [
-            ("Range", framed(&get("large")), REQUESTS),
-            ("Range", framed(&pb::RangeRequest { serializable: true, ..get("large") }), REQUESTS),
+            ("Range", framed(&get_request("large")), REQUESTS),
+            (
+                "Range",
+                framed(&pb::RangeRequest { serializable: true, ..get_request("large") }),
+                REQUESTS,
+            ),
             ("Txn", framed(&txn), REQUESTS),
             ("RangeStream", framed(&stream), REQUESTS),
             ("Put", framed(&previous), 60),
-            ("Range", framed(&get("nothing")), 50 * REQUESTS),
+            ("Range", framed(&get_request("nothing")), 50 * REQUESTS),
         ] {
             let path = format!("/etcdserverpb.KV/{path}");
             greedy.push(send_without_reading(&member.endpoint(), &path, message, times).await);
         }
         for n in 0..100 {
-            connection.put(put("small", n.to_string())).await.unwrap();
-            let found = connection.range(get("small")).await.unwrap();
+            connection.put(put_request("small", n.to_string())).await.unwrap();
+            let found = connection.range(get_request("small")).await.unwrap();
             assert_eq!(found.kvs[0].value, n.to_string());
         }
-        let found = connection.range(get("large")).await.unwrap();
+        let found = connection.range(get_request("large")).await.unwrap();
         assert_eq!(found.kvs[0].value.len(), MEGABYTE);
         let peak = member.peak_memory();
         print_note(format!("limits: answers that nobody takes: peak of {} MiB", peak / MEGABYTE));
@@ -298,13 +296,13 @@ fn answers_to_writes_that_nobody_takes_are_bounded() {
         let member = &cluster.members[0];
         let connection = Connection::new(&member.endpoint(), Duration::from_secs(60));
         for first in (0..KEYS).step_by(IN_ONE_TXN) {
-            let puts = (first..first + IN_ONE_TXN).map(|n| put(&format!("key-{n:06}"), "v"));
+            let puts = (first..first + IN_ONE_TXN).map(|n| put_request(format!("key-{n:06}"), "v"));
             let success = puts.map(|put| op(RequestPut(put))).collect();
             connection.txn(pb::TxnRequest { success, ..Default::default() }).await.unwrap();
         }
         let keys_only = true;
-        let all = pb::RangeRequest { range_end: "kez".into(), keys_only, ..get("key") };
-        let success = vec![op(RequestRange(all)), op(RequestPut(put("x", "v")))];
+        let all = pb::RangeRequest { range_end: "kez".into(), keys_only, ..get_request("key") };
+        let success = vec![op(RequestRange(all)), op(RequestPut(put_request("x", "v")))];
         let txn = pb::TxnRequest { success, ..Default::default() };
         let path = "/etcdserverpb.KV/Txn";
         let greedy = send_without_reading(&member.endpoint(), path, framed(&txn), 300).await;
@@ -332,10 +330,10 @@ fn a_write_keeps_its_turn_when_its_client_waits_no_longer() {
         let leader = cluster.leader().await;
         let endpoint = cluster.members[leader].endpoint();
         let connection = Connection::new(&endpoint, LIMIT);
-        connection.put(put("large", vec![b'v'; MEGABYTE])).await.unwrap();
+        connection.put(put_request("large", vec![b'v'; MEGABYTE])).await.unwrap();
         // Its answer is so long that no other has a turn beside it.
-        let mut success = vec![op(RequestRange(get("large"))); 4];
-        success.push(op(RequestPut(put("written", "v"))));
+        let mut success = vec![op(RequestRange(get_request("large"))); 4];
+        success.push(op(RequestPut(put_request("written", "v"))));
         let txn = framed(&pb::TxnRequest { success, ..Default::default() });
         let client = Client::new(&endpoint).await;
         let others = |cluster: &Cluster, act: fn(&Member)| {
@@ -351,7 +349,8 @@ fn a_write_keeps_its_turn_when_its_client_waits_no_longer() {
         }
         others(&cluster, Member::resume);
         cluster.wait_until_serving().await;
-        let written = Connection::new(&endpoint, LIMIT).range(get("written")).await.unwrap();
+        let written =
+            Connection::new(&endpoint, LIMIT).range(get_request("written")).await.unwrap();
         let times = written.kvs.first().map_or(0, |kv| kv.version);
         assert!(times <= 1, "{times} writes had a turn that is for one");
     });
@@ -368,7 +367,7 @@ fn a_long_read_keeps_nobody_waiting() {
         let connection = Connection::new(&member.endpoint(), Duration::from_secs(60));
         for first in (0..KEYS).step_by(IN_ONE_TXN) {
             let puts = (first..first + IN_ONE_TXN).map(|n| {
-                let request = put(&format!("key-{n:06}"), format!("{:06}", n * 7919 % KEYS));
+                let request = put_request(format!("key-{n:06}"), format!("{:06}", n * 7919 % KEYS));
                 let request = Some(pb::request_op::Request::RequestPut(request));
                 pb::RequestOp { request }
             });
@@ -394,8 +393,8 @@ fn a_long_read_keeps_nobody_waiting() {
         let others = Connection::new(&member.endpoint(), Duration::from_secs(60));
         let mut meanwhile = 0;
         while !reads.iter().all(tokio::task::JoinHandle::is_finished) {
-            others.put(put("other", "value")).await.unwrap();
-            others.range(get("other")).await.unwrap();
+            others.put(put_request("other", "value")).await.unwrap();
+            others.range(get_request("other")).await.unwrap();
             meanwhile += 1;
         }
         for read in reads {

@@ -10,7 +10,7 @@ use tonic::Code;
 
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
 use crate::support::command::{BINARY, Run as _, isolated};
-use crate::support::kv::{Connection, status};
+use crate::support::kv::{Connection, get_request, put_request, status};
 use crate::support::store::{alarms, all_keys, delete_and_compact, fill, load, put, until};
 use crate::support::{block_on, peer};
 
@@ -45,7 +45,7 @@ async fn change(connection: &Connection, action: AlarmAction, alarm: AlarmType) 
 async fn behaviour(member: &Member, connection: &Connection) -> Vec<String> {
     use pb::request_op::Request::{RequestDeleteRange, RequestPut};
     let delete = pb::DeleteRangeRequest { key: "none".into(), ..Default::default() };
-    let small = pb::PutRequest { key: "small".into(), ..Default::default() };
+    let small = put_request("small", "");
     let txn = |request| pb::TxnRequest {
         failure: vec![pb::RequestOp { request: Some(request) }],
         ..Default::default()
@@ -58,10 +58,7 @@ async fn behaviour(member: &Member, connection: &Connection) -> Vec<String> {
         connection.txn(txn(RequestPut(small))).await.map(drop),
         connection.txn(txn(RequestDeleteRange(delete.clone()))).await.map(drop),
         connection.delete(delete).await.map(drop),
-        connection
-            .range(pb::RangeRequest { key: "none".into(), ..Default::default() })
-            .await
-            .map(drop),
+        connection.range(get_request("none")).await.map(drop),
         connection.typed::<()>("/etcdserverpb.Lease/LeaseGrant", &grant).await,
         connection.typed::<()>("/etcdserverpb.Lease/LeaseRevoke", &revoke).await,
         connection.typed::<()>("/etcdserverpb.KV/Compact", &compact).await,

@@ -13,8 +13,8 @@ use tonic::{Code, Status, Streaming};
 
 use super::replace;
 use crate::support::block_on;
-use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT};
-use crate::support::kv::{Connection, all_rpcs};
+use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, connect};
+use crate::support::kv::{Connection, all_rpcs, put_request};
 use crate::support::pki::{Ca, fields, secured, start};
 use crate::support::store::until;
 
@@ -57,10 +57,6 @@ fn root_of(cluster: &Cluster) -> Client {
     Client::with_options(cluster.endpoints(), options).unwrap()
 }
 
-fn connect(member: &Member) -> Connection {
-    Connection::new(&member.endpoint(), START_LIMIT)
-}
-
 async fn login(member: &Member, name: &str) -> Connection {
     let connection = connect(member);
     connection.with_token(&connection.login(name, PASSWORD).await.unwrap())
@@ -71,8 +67,8 @@ fn text<T>(result: Result<T, Status>) -> String {
     result.map_or_else(|status| status.message().to_owned(), |_| "ok".to_owned())
 }
 
-async fn put(connection: &Connection, key: &'static str) -> String {
-    text(connection.put(pb::PutRequest { key: key.into(), ..Default::default() }).await)
+async fn put(connection: &Connection, key: &str) -> String {
+    text(connection.put(put_request(key, "")).await)
 }
 
 /// A stream of a method.

@@ -153,6 +153,17 @@ impl Connection {
     }
 }
 
+/// Returns a put without options.
+pub fn put_request(key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> pb::PutRequest {
+    let key = Bytes::copy_from_slice(key.as_ref());
+    pb::PutRequest { key, value: value.into(), ..Default::default() }
+}
+
+/// Returns a linearizable read of one key.
+pub fn get_request(key: impl AsRef<[u8]>) -> pb::RangeRequest {
+    pb::RangeRequest { key: Bytes::copy_from_slice(key.as_ref()), ..Default::default() }
+}
+
 /// The status that a member reports, unless it is down or paused.
 pub async fn status(endpoint: &str) -> Option<pb::StatusResponse> {
     let connection = Connection::new(endpoint, PROBE_LIMIT);
@@ -162,7 +173,7 @@ pub async fn status(endpoint: &str) -> Option<pb::StatusResponse> {
 /// Whether the member answers a linearizable read.
 pub async fn answers(endpoint: &str) -> bool {
     let connection = Connection::new(endpoint, PROBE_LIMIT);
-    let request = pb::RangeRequest { key: "health".into(), ..Default::default() };
+    let request = get_request("health");
     connection.range(request).await.is_ok()
 }
 

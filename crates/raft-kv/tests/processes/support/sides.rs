@@ -7,7 +7,7 @@ use proto::etcdserverpb as pb;
 
 use super::cluster::Cluster;
 use super::comparison::{Answered, difference};
-use super::kv::Connection;
+use super::kv::{Connection, put_request};
 use super::program::{Program, Step};
 use super::store::until;
 use super::watches::Pair;
@@ -73,7 +73,7 @@ impl Sides {
     /// Compares what all watchers were told.
     pub async fn compare_watchers(&mut self, program: &mut Program) -> Result<(), String> {
         // With a revision of its own, which no earlier answer about progress can name.
-        let put = pb::PutRequest { key: "told".into(), ..Default::default() };
+        let put = put_request("told", "");
         self.run(program, &Step::Put(put)).await?;
         for (number, watching) in self.watching.iter_mut().enumerate() {
             let compared = watching.compare(program.revision).await;

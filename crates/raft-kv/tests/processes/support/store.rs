@@ -12,11 +12,10 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tonic::{Status, Streaming};
 
 use super::cluster::START_LIMIT;
-use super::kv::Connection;
+use super::kv::{Connection, put_request};
 
 pub async fn put(connection: &Connection, key: &str, value_bytes: usize) -> Result<(), Status> {
-    let (key, value) = (key.to_owned().into(), vec![b'v'; value_bytes].into());
-    connection.put(pb::PutRequest { key, value, ..Default::default() }).await.map(drop)
+    connection.put(put_request(key, vec![b'v'; value_bytes])).await.map(drop)
 }
 
 /// Puts the keys `key0000000`, `key0000001` and so on until NOSPACE. Returns their number.

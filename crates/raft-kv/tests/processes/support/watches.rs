@@ -19,7 +19,7 @@ use tonic::Streaming;
 
 use super::cluster::Kind;
 use super::comparison::{decode, masked, unequal};
-use super::kv::Connection;
+use super::kv::{Connection, get_request};
 
 /// The time in which everything is told.
 const LIMIT: Duration = Duration::from_secs(20);
@@ -186,7 +186,7 @@ impl Pair {
 
     /// Waits until our member has applied what was answered elsewhere: its answers name its revision.
     async fn apply_all(&self) {
-        let read = pb::RangeRequest { key: "a".into(), ..Default::default() };
+        let read = get_request("a");
         self.member.range(read).await.unwrap();
     }
 
