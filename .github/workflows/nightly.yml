@@ -25,16 +25,16 @@ jobs:
           following, backup, clients, patroni, kubernetes, chart, image, packages, guided, console,
           monitoring, etcd-common, etcd-e2e, space, large, release, bench, deps]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The upgrade part builds earlier releases from the history.
           fetch-depth: 0
       - if: contains(fromJSON('["kubernetes", "chart", "monitoring", "backup"]'), matrix.part)
-        uses: mamba-org/setup-micromamba@v2
+        uses: mamba-org/setup-micromamba@v3
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component rustfmt,clippy
       - run: sudo --preserve-env=RUSTUP_TOOLCHAIN env "PATH=$PATH" "HOME=$HOME" .ci/nightly ${{ matrix.part }}
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: inputs-that-fail
           path: target/fuzz/failures
