@@ -1,9 +1,11 @@
-//! Values in Go's notation, which etcd's users write in flags and read in output.
+//! Values in Go's notation, which etcd's users write in flags and read in output, and sizes.
 
 mod duration;
 mod number;
 mod quote;
+mod size;
 
 pub use duration::{format_duration, parse_duration};
 pub use number::{parse_bool, parse_integer, parse_unsigned};
 pub use quote::{quote, unquote};
+pub use size::parse_size;

@@ -56,25 +56,10 @@ pub struct UserLimit {
     pub(crate) write_bytes: Option<u64>,
 }
 
-/// Parses a number of bytes with the units of `--memory-limit`: `Mi` is binary and `M` decimal.
+/// Parses a size with the units of `--memory-limit`, and refuses one beyond 64 bits.
 fn parse_size(text: &str) -> Result<u64, String> {
-    let wrong = || format!("{text:?} is not a size such as 100MiB, 2GB or 65536");
-    let text = text.trim().to_ascii_lowercase();
-    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
-    let factor: u64 = match unit.strip_suffix('b').unwrap_or(unit) {
-        "" => 1,
-        "k" => 1_000,
-        "m" => 1_000_000,
-        "g" => 1_000_000_000,
-        "t" => 1_000_000_000_000,
-        "ki" => 1 << 10,
-        "mi" => 1 << 20,
-        "gi" => 1 << 30,
-        "ti" => 1 << 40,
-        _ => return Err(wrong()),
-    };
-    let bytes = number.trim().parse::<f64>().map_err(|_| wrong())? * factor as f64;
-    (0.0..u64::MAX as f64).contains(&bytes).then(|| bytes.ceil() as u64).ok_or_else(wrong)
+    let size = go_values::parse_size(text).filter(|bytes| *bytes < u64::MAX);
+    size.ok_or_else(|| format!("{text:?} is not a size such as 100MiB, 2GB or 65536"))
 }
 
 #[cfg(test)]

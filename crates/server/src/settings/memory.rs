@@ -128,16 +128,9 @@ pub fn limit_for_quota(quota_bytes: u64) -> u64 {
     (quota_bytes / QUOTA_PERCENT + 1).saturating_mul(100).saturating_add(MEMORY_BASE_BYTES)
 }
 
-/// Parses a number of bytes with an optional unit. As in Kubernetes, `Mi` is binary and `M` decimal.
+/// Parses a size. An empty text is 0, as if the flag were not given.
 fn parse_bytes(text: &str) -> Option<u64> {
-    let text = text.trim().to_ascii_lowercase();
-    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
-    let unit = unit.strip_suffix('b').unwrap_or(unit);
-    let (prefix, base) = unit.strip_suffix('i').map_or((unit, 1000_u32), |prefix| (prefix, 1024));
-    let power = ["", "k", "m", "g", "t"].iter().position(|known| *known == prefix)?;
-    let number: f64 = if text.is_empty() { 0.0 } else { number.trim().parse().ok()? };
-    let is_valid = number >= 0.0 && (power > 0 || base == 1000);
-    is_valid.then(|| (number * f64::from(base).powi(power as i32)).ceil() as u64)
+    if text.trim().is_empty() { Some(0) } else { go_values::parse_size(text) }
 }
 
 /// Formats a size for a message.
@@ -158,6 +151,7 @@ mod tests {
             [2_000_000_000, 2_000_000_000, 0].map(Some)
         );
         assert_eq!(["MiB", "-1", "5X", "5i", "1e9", "inf", "50%"].map(parse_bytes), [None; 7]);
+        assert_eq!(parse_bytes("99999999TiB"), Some(u64::MAX));
     }
 
     #[test]
