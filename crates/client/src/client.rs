@@ -158,8 +158,8 @@ impl Client {
     /// Watches one key, or the range that a [`Watch`] describes. Unless a start revision is set,
     /// the stream delivers every change made after this call returns.
     ///
-    /// Each watch uses one HTTP/2 stream. A member allows 8192 concurrent streams per connection,
-    /// including other requests; create more clients if you need more watches.
+    /// Each watch uses one HTTP/2 stream. A member allows about 16 such streams for each MiB of its
+    /// memory limit, shared by all its clients, and refuses further ones with `too many requests`.
     pub async fn watch(&self, watch: impl Into<Watch>) -> Result<WatchStream, Error> {
         WatchStream::new(self.watch_responses(watch)).await
     }
