@@ -17,7 +17,7 @@ mod working_copy;
 
 use crate::bugs::Bug;
 use crate::process::succeed;
-use crate::verdict::{Row, table};
+use crate::verdict::{Row, Verdict, table};
 use crate::working_copy::WorkingCopy;
 use clap::Parser;
 use std::path::{Path, PathBuf};
@@ -35,6 +35,9 @@ struct Arguments {
     /// Only check that the patches apply to the checkout.
     #[arg(long)]
     check: bool,
+    /// Only check that the crate of each patch still compiles, without running anything.
+    #[arg(long, conflicts_with = "check")]
+    type_check: bool,
 }
 
 /// A result whose error is a message for the user.
@@ -54,7 +57,13 @@ fn main() -> ExitCode {
 fn run(arguments: &Arguments) -> Result<bool> {
     let root = root()?;
     let bugs = bugs::chosen(&root, &arguments.names)?;
-    if arguments.check { Ok(all_apply(&root, &bugs)) } else { all_caught(&root, &bugs, arguments) }
+    if arguments.check {
+        Ok(all_apply(&root, &bugs))
+    } else if arguments.type_check {
+        all_compile(&root, &bugs)
+    } else {
+        all_caught(&root, &bugs, arguments)
+    }
 }
 
 fn all_apply(root: &Path, bugs: &[Bug]) -> bool {
@@ -70,6 +79,19 @@ fn all_apply(root: &Path, bugs: &[Bug]) -> bool {
     applying == bugs.len()
 }
 
+fn all_compile(root: &Path, bugs: &[Bug]) -> Result<bool> {
+    let working_copy = WorkingCopy::prepare(root)?;
+    let mut compiling = 0;
+    for bug in bugs {
+        match working_copy.type_check(bug)? {
+            Ok(()) => compiling += 1,
+            Err(why) => eprintln!("{} is broken: {why}", bug.name),
+        }
+    }
+    println!("{compiling} of {} patches compile", bugs.len());
+    Ok(compiling == bugs.len())
+}
+
 fn all_caught(root: &Path, bugs: &[Bug], arguments: &Arguments) -> Result<bool> {
     let start = Instant::now();
     let working_copy = WorkingCopy::prepare(root)?;
@@ -83,7 +105,7 @@ fn all_caught(root: &Path, bugs: &[Bug], arguments: &Arguments) -> Result<bool> 
         eprintln!("{}/{} {row}", number + 1, bugs.len());
         rows.push(row);
     }
-    let caught = rows.iter().filter(|row| row.verdict.is_ok()).count();
+    let caught = rows.iter().filter(|row| matches!(row.verdict, Verdict::Caught(_))).count();
     println!("{}", table(&rows));
     println!("{caught} of {} bugs caught in {} s", bugs.len(), start.elapsed().as_secs());
     Ok(caught == bugs.len())

@@ -8,8 +8,15 @@ use std::time::Duration;
 /// Maximum length of a simulator message in the table, in characters.
 const MESSAGE_CHARS_MAX: usize = 100;
 
-/// The check that caught a bug, or the reason why none did.
-pub(crate) type Verdict = Result<Caught>;
+/// The result of planting a bug.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Caught(Caught),
+    /// The check ran and did not report the bug, for this reason.
+    NotCaught(String),
+    /// No check ran, because the patch does not apply or does not compile.
+    BrokenPatch(String),
+}
 
 /// The check that caught a bug.
 #[derive(Debug, PartialEq, Eq)]
@@ -22,7 +29,7 @@ pub(crate) struct Caught {
 }
 
 /// Parses the simulator's output for `FAILED seed=7 after 8 runs: message`.
-pub(crate) fn of_simulator(ran: &Ran) -> Verdict {
+pub(crate) fn of_simulator(ran: &Ran) -> Result<Caught> {
     let failure = |line: &str| {
         let (seed, rest) = line.strip_prefix("FAILED seed=")?.split_once(' ')?;
         let by = rest.split_once(": ")?.1.chars().take(MESSAGE_CHARS_MAX).collect();
@@ -38,14 +45,14 @@ pub(crate) fn of_simulator(ran: &Ran) -> Verdict {
 /// Returns whether the single test that `cargo test` ran passed.
 ///
 /// # Errors
-/// If the test does not exist, does not compile, or does not finish.
+/// If the test does not exist or does not finish.
 pub(crate) fn test_passed(ran: &Ran) -> Result<bool> {
     if ran.output.contains("test result: ok. 1 passed;") {
         Ok(true)
     } else if ran.output.contains("test result: FAILED. 0 passed; 1 failed;") {
         Ok(false)
     } else {
-        Err("the test does not exist, does not compile or did not finish".into())
+        Err("the test does not exist or did not finish".into())
     }
 }
 
@@ -60,8 +67,9 @@ pub(crate) struct Row {
 impl fmt::Display for Row {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (by, seed) = match &self.verdict {
-            Ok(Caught { by, seed }) => (by.clone(), *seed),
-            Err(why) => (format!("NOT CAUGHT: {why}"), None),
+            Verdict::Caught(Caught { by, seed }) => (by.clone(), *seed),
+            Verdict::NotCaught(why) => (format!("NOT CAUGHT: {why}"), None),
+            Verdict::BrokenPatch(why) => (format!("BROKEN PATCH: {why}"), None),
         };
         let by = by.replace('|', "\\|").replace('\n', " ");
         let runs = seed.map_or("-".into(), |seed| seed.to_string());
@@ -105,7 +113,10 @@ mod tests {
     fn table_shows_caught_and_missed_bugs() {
         let row = |bug: &str, verdict| Row { bug: bug.into(), verdict, elapsed: Duration::ZERO };
         let caught = Caught { by: "a | b".into(), seed: Some(3) };
-        let table = table(&[row("wal", Err("timed out".into())), row("raft", Ok(caught))]);
+        let table = table(&[
+            row("wal", Verdict::NotCaught("timed out".into())),
+            row("raft", Verdict::Caught(caught)),
+        ]);
         let rows = "| raft | a \\| b | 3 | 0.0 |\n| wal | NOT CAUGHT: timed out | - | 0.0 |\n";
         assert!(table.ends_with(rows), "{table}");
     }

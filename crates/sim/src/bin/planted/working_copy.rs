@@ -57,40 +57,68 @@ impl WorkingCopy {
         let log = self.log("unpatched");
         let unpatched = |why: String| format!("without any patch, {why}; see {}", log.display());
         for test in bugs.iter().filter_map(|bug| bug.test.as_ref()) {
-            if !self.passes(test, &log).map_err(|why| unpatched(format!("{test}: {why}")))? {
+            let passes = self.build(Some(test), &log).and_then(|()| self.passes(test, &log));
+            if !passes.map_err(|why| unpatched(format!("{test}: {why}")))? {
                 return Err(unpatched(format!("{test} fails")));
             }
         }
         if bugs.iter().any(|bug| bug.test.is_none()) {
-            let simulator = self.build_simulator(&log).map_err(unpatched)?;
+            self.build(None, &log).map_err(unpatched)?;
+            let simulator = self.simulator();
             fs::copy(&simulator, self.unpatched_simulator())
                 .map_err(|error| format!("cannot copy {}: {error}", simulator.display()))?;
         }
         Ok(())
     }
 
-    /// Applies a patch, runs its check, and reverts the patch.
+    /// Plants a bug and runs its check.
+    pub(crate) fn examine(&self, bug: &Bug, runs: u64) -> Result<Verdict> {
+        let verdict = self.with_patch(bug, || self.check(bug, runs))?;
+        Ok(verdict.unwrap_or_else(Verdict::BrokenPatch))
+    }
+
+    /// Plants a bug and type-checks the crate that it changes. The inner error describes a broken
+    /// patch.
+    pub(crate) fn type_check(&self, bug: &Bug) -> Result<Result<()>> {
+        let folder = bug.file.split_once("/src/").map_or(".", |(folder, _)| folder);
+        let mut cargo = self.cargo("check");
+        cargo.args(["--quiet", "--manifest-path", &format!("{folder}/Cargo.toml")]);
+        Ok(self.with_patch(bug, || succeed(&mut cargo))?.flatten())
+    }
+
+    /// Applies a patch, calls `action`, and reverts the patch. The inner error says that the patch
+    /// does not apply.
     ///
     /// # Errors
     /// If the patch cannot be reverted, which would falsify all later results.
-    pub(crate) fn examine(&self, bug: &Bug, runs: u64) -> Result<Verdict> {
+    fn with_patch<T>(&self, bug: &Bug, action: impl FnOnce() -> T) -> Result<Result<T>> {
         if let Err(why) = succeed(self.git_apply().arg(&bug.patch)) {
             return Ok(Err(format!("the patch does not apply: {why}")));
         }
+        let result = action();
+        succeed(self.git_apply().arg("--reverse").arg(&bug.patch))?;
+        Ok(Ok(result))
+    }
+
+    /// Builds and runs the check of a bug that is planted.
+    fn check(&self, bug: &Bug, runs: u64) -> Verdict {
         let log = self.log(&bug.name);
-        let verdict = match &bug.test {
+        let with_log = |why| format!("{why}; see {}", log.display());
+        if let Err(why) = self.build(bug.test.as_ref(), &log) {
+            return Verdict::BrokenPatch(with_log(why));
+        }
+        let caught = match &bug.test {
             Some(test) => self.passes(test, &log).and_then(|passes| match passes {
                 true => Err(format!("{test} passes")),
                 false => Ok(Caught { by: test.to_string(), seed: None }),
             }),
             None => self.simulate(runs, &log),
         };
-        succeed(self.git_apply().arg("--reverse").arg(&bug.patch))?;
-        Ok(verdict.map_err(|why| format!("{why}; see {}", log.display())))
+        caught.map_or_else(|why| Verdict::NotCaught(with_log(why)), Verdict::Caught)
     }
 
-    fn simulate(&self, runs: u64, log: &Path) -> Verdict {
-        let mut simulator = Command::new(self.build_simulator(log)?);
+    fn simulate(&self, runs: u64, log: &Path) -> Result<Caught> {
+        let mut simulator = Command::new(self.simulator());
         simulator.args(["--seed", "1", "--runs", &runs.to_string()]);
         let caught = verdict::of_simulator(&run(&mut simulator, log, TIME_MAX)?)?;
         if let Some(seed) = caught.seed {
@@ -103,21 +131,20 @@ impl WorkingCopy {
         Ok(caught)
     }
 
-    /// Builds the simulator and returns its path.
-    fn build_simulator(&self, log: &Path) -> Result<PathBuf> {
-        let mut build = self.cargo("build", "sim");
-        match run(build.args(["--bin", "sim"]), log, TIME_MAX)?.succeeded {
-            true => Ok(self.folder.join("target/planted/sim")),
-            false => Err("the simulator does not compile".into()),
+    /// Builds a test, or else the simulator.
+    fn build(&self, test: Option<&Test>, log: &Path) -> Result<()> {
+        let (mut cargo, options) = match test {
+            Some(test) => (self.cargo_test(test), &["--no-run"][..]),
+            None => (self.cargo("build"), &["--package", "sim", "--bin", "sim"][..]),
+        };
+        match run(cargo.args(options), log, TIME_MAX)?.succeeded {
+            true => Ok(()),
+            false => Err("the sources do not compile".into()),
         }
     }
 
     fn passes(&self, test: &Test, log: &Path) -> Result<bool> {
-        let mut cargo = self.cargo("test", &test.krate);
-        match test.name.contains("tests::") {
-            true => cargo.arg("--lib"),
-            false => cargo.args(["--test", &test.krate]),
-        };
+        let mut cargo = self.cargo_test(test);
         cargo.args(["--", "--exact", &test.name]);
         cargo.envs(test.script.iter().map(|script| ("SCRIPT", script)));
         // This variable would make a script accept any output.
@@ -125,9 +152,19 @@ impl WorkingCopy {
         verdict::test_passed(&run(&mut cargo, log, TIME_MAX)?)
     }
 
-    fn cargo(&self, command: &str, package: &str) -> Command {
+    fn cargo_test(&self, test: &Test) -> Command {
+        let mut cargo = self.cargo("test");
+        cargo.args(["--package", &test.krate]);
+        match test.name.contains("tests::") {
+            true => cargo.arg("--lib"),
+            false => cargo.args(["--test", &test.krate]),
+        };
+        cargo
+    }
+
+    fn cargo(&self, command: &str) -> Command {
         let mut cargo = Command::new("cargo");
-        cargo.current_dir(&self.tree).args([command, "--profile", "planted", "--package", package]);
+        cargo.current_dir(&self.tree).args([command, "--profile", "planted"]);
         cargo.envs(PROFILE.map(|(key, value)| (format!("CARGO_PROFILE_PLANTED_{key}"), value)));
         // This variable would override the profile, and CI systems often set it to 0.
         cargo.env_remove("CARGO_INCREMENTAL");
@@ -140,6 +177,10 @@ impl WorkingCopy {
         // The copy is inside the checkout's repository, which git must not discover.
         git.current_dir(&self.tree).env("GIT_CEILING_DIRECTORIES", &self.folder).arg("apply");
         git
+    }
+
+    fn simulator(&self) -> PathBuf {
+        self.folder.join("target/planted/sim")
     }
 
     fn unpatched_simulator(&self) -> PathBuf {
@@ -174,4 +215,31 @@ fn make_equal(from: &Path, to: &Path) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEST: &str = "mod tests { #[test] fn rule() { assert!(super::RULE) } }";
+
+    #[test]
+    fn patch_that_does_not_compile_is_broken_and_not_caught() {
+        let folder = tempfile::tempdir().unwrap();
+        let copy = WorkingCopy { folder: folder.path().into(), tree: folder.path().join("tree") };
+        fs::create_dir(copy.folder.join("logs")).unwrap();
+        fs::create_dir_all(copy.tree.join("src")).unwrap();
+        let write = |path: &str, text: &str| fs::write(copy.tree.join(path), text).unwrap();
+        write("Cargo.toml", "[package]\nname = 'sim'\nedition = '2024'\n[workspace]\n");
+        write("src/main.rs", "fn main() {}");
+        let check = |rule: &str, test| {
+            write("src/lib.rs", &format!("const RULE: bool = {rule}; {TEST}"));
+            let bug = Bug { name: "bug".into(), patch: PathBuf::new(), file: String::new(), test };
+            copy.check(&bug, 1)
+        };
+        let test = || Some(Test { krate: "sim".into(), name: "tests::rule".into(), script: None });
+        assert!(matches!(check("misspelt", test()), Verdict::BrokenPatch(_)));
+        assert!(matches!(check("misspelt", None), Verdict::BrokenPatch(_)));
+        assert!(matches!(check("false", test()), Verdict::Caught(_)));
+    }
 }
