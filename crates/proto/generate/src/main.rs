@@ -111,6 +111,8 @@ fn public() -> Target {
         .build_transport(false)
         .client_mod_attribute(".", only_with_grpc)
         .server_mod_attribute(".", only_with_grpc)
+        // Release 0.2.0 has these traits, which prost omits for a message with a list of messages.
+        .type_attribute(".raftkv.follow.v1.StatusResponse", "#[derive(Eq, Hash)]")
         .extern_path(".raftkv.checkpoint.v1", "crate::checkpoint");
     let builder =
         EXTENSIBLE.iter().fold(builder, |it, path| it.type_attribute(path, "#[non_exhaustive]"));

@@ -2,6 +2,7 @@
 #[non_exhaustive]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StatusRequest {}
+#[derive(Eq, Hash)]
 #[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StatusResponse {
