@@ -1,4 +1,5 @@
 //! The data and the members of earlier releases.
 
+mod metrics;
 mod released;
 mod upgrade;
