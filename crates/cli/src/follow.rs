@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Subcommand;
-use proto::follow::{Operation, RunRequest, RunResponse, State, StatusResponse};
+use proto::follow::{Operation, RunRequestV2, RunResponse, State, StatusResponse};
 use raft_kv_client::{Client, Code, Error};
 
 use crate::arguments::Global;
@@ -134,8 +134,8 @@ pub fn follow(command: FollowCommand, global: &Global) -> ExitCode {
     done.map_or_else(Failure::report, |()| ExitCode::SUCCESS)
 }
 
-fn request(operation: Operation, urls: &[String]) -> RunRequest {
-    let mut request = RunRequest::default();
+fn request(operation: Operation, urls: &[String]) -> RunRequestV2 {
+    let mut request = RunRequestV2::default();
     request.set_operation(operation);
     request.urls = urls.iter().map(|url| url.trim().to_owned()).collect();
     request
@@ -144,7 +144,7 @@ fn request(operation: Operation, urls: &[String]) -> RunRequest {
 /// Shows the result of a dry run and asks the question, unless a flag decides.
 async fn run_confirmed(
     client: &Client,
-    mut request: RunRequest,
+    mut request: RunRequestV2,
     (dry_run, yes): (bool, bool),
     question: &str,
 ) -> Result<String, Failure> {
@@ -190,7 +190,7 @@ async fn unfence(client: &Client, yes: bool) -> Result<String, Failure> {
     Ok("The cluster accepts writes again.".to_owned())
 }
 
-async fn run(client: &Client, request: RunRequest) -> Result<String, Failure> {
+async fn run(client: &Client, request: RunRequestV2) -> Result<String, Failure> {
     let changes_state = request.operation() != Operation::Verify && !request.is_dry_run;
     let (mut step, mut progress) = (String::new(), None);
     let show = |response: &RunResponse| {
@@ -205,7 +205,7 @@ async fn run(client: &Client, request: RunRequest) -> Result<String, Failure> {
                 .set(response.done_bytes, response.total_bytes);
         }
     };
-    client.follow_run(request, show).await.map_err(|error| match error.code() {
+    client.follow_run_v2(request, show).await.map_err(|error| match error.code() {
         Code::FailedPrecondition => Failure::error(error.message()),
         Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled if changes_state => {
             Failure::error(format!("the result is unknown: {}", error.message()))

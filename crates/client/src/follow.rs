@@ -1,8 +1,13 @@
 //! Calls about following another cluster. etcd does not implement them, and all need the role `root`.
 
-use proto::follow::follow_client::FollowClient;
-use proto::follow::{FenceRequest, RunRequest, RunResponse, StatusRequest, StatusResponse};
-use tonic::Request;
+use proto::follow::{
+    FenceRequest, RunRequest, RunRequestV2, RunResponse, StatusRequest, StatusResponse,
+};
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::transport::Channel;
+use tonic::{Request, Status};
+use tonic_prost::ProstCodec;
 
 use crate::endpoints::Repeat;
 use crate::{Client, Error};
@@ -31,11 +36,28 @@ impl Client {
     pub async fn follow_run(
         &self,
         request: RunRequest,
+        progress: impl FnMut(&RunResponse),
+    ) -> Result<String, Error> {
+        let mut wider = RunRequestV2::default();
+        (wider.operation, wider.is_dry_run) = (request.operation, request.is_dry_run);
+        self.follow_run_v2(wider, progress).await
+    }
+
+    /// Does the same with a request that may name URLs, or force a promotion.
+    ///
+    /// # Errors
+    /// Those of [`Client::follow_run`].
+    pub async fn follow_run_v2(
+        &self,
+        request: RunRequestV2,
         mut progress: impl FnMut(&RunResponse),
     ) -> Result<String, Error> {
-        let rpc = |channel, mut request: Request<RunRequest>| async move {
+        let rpc = |channel: Channel, mut request: Request<RunRequestV2>| async move {
             request.metadata_mut().remove("grpc-timeout");
-            FollowClient::new(channel).run(request).await
+            let mut grpc = Grpc::new(channel);
+            grpc.ready().await.map_err(|error| Status::unknown(error.to_string()))?;
+            let path = PathAndQuery::from_static("/raftkv.follow.v1.Follow/Run");
+            grpc.server_streaming(request, path, ProstCodec::<_, RunResponse>::default()).await
         };
         let (_, mut responses) = self.endpoints.open(request, rpc).await?;
         let mut result = String::new();

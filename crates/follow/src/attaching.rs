@@ -10,7 +10,7 @@ use crate::source::{Kind, Source};
 use crate::status::{CANNOT_RELAY, wants_relay};
 use crate::succession::generation_of;
 use crate::verification::verify_with;
-use proto::follow::{Operation, RunRequest};
+use proto::follow::{Operation, RunRequestV2};
 use wire::checkpoint::following::Phase;
 use wire::log::follow_change::Step;
 use wire::log::{Attach, Start};
@@ -22,7 +22,7 @@ const DOES_NOT_FOLLOW: &str = "this cluster does not follow another";
 /// Follows the cluster at the request's URLs or the known ones, if that has all of this cluster's data.
 pub(crate) async fn start(
     host: &impl Host,
-    request: &RunRequest,
+    request: &RunRequestV2,
     progress: Progress<'_>,
 ) -> Result<String, Error> {
     let state = current(host).await?;
@@ -73,7 +73,7 @@ pub(crate) async fn start(
 }
 
 /// Discards this cluster's keys, and copies the cluster at the request's URLs or the known ones.
-pub(crate) async fn restart(host: &impl Host, request: &RunRequest) -> Result<String, Error> {
+pub(crate) async fn restart(host: &impl Host, request: &RunRequestV2) -> Result<String, Error> {
     let state = current(host).await?;
     match state.following().phase() {
         Phase::Primary => return Err(Error::obstacle(ACCEPTS_WRITES)),
@@ -106,7 +106,7 @@ pub(crate) async fn restart(host: &impl Host, request: &RunRequest) -> Result<St
 async fn find<H: Host>(
     host: &H,
     state: &State,
-    request: &RunRequest,
+    request: &RunRequestV2,
 ) -> Result<Source<H::Connection>, Error> {
     require_trusted(host, &request.urls)?;
     let lists = [&request.urls[..], &state.following().urls, host.urls()];
@@ -131,7 +131,7 @@ async fn step(
     host: &impl Host,
     state: &State,
     source: &Source<impl Connection>,
-    request: &RunRequest,
+    request: &RunRequestV2,
 ) -> Result<Start, Error> {
     let generation = match source.kind {
         Kind::RaftKv => generation_of(&source.follow_status().await?),
@@ -196,7 +196,7 @@ async fn is_successor(
 }
 
 /// Ends all contact with the source, or with the rivals at the request's URLs.
-pub(crate) async fn stop(host: &impl Host, request: &RunRequest) -> Result<String, Error> {
+pub(crate) async fn stop(host: &impl Host, request: &RunRequestV2) -> Result<String, Error> {
     let state = current(host).await?;
     let following = state.following();
     let refusal = match following.phase() {

@@ -7,7 +7,7 @@ use crate::promotion::promote;
 use crate::source::Source;
 use crate::takeover::take_over;
 use crate::verification::verify;
-use proto::follow::{Operation, RunRequest};
+use proto::follow::{Operation, RunRequestV2};
 use std::time::Duration;
 use tokio::time::timeout;
 use wire::checkpoint::following::Phase;
@@ -19,7 +19,7 @@ use wire::checkpoint::following::Phase;
 /// The text says whether anything has changed.
 pub async fn operate(
     host: &impl Host,
-    request: &RunRequest,
+    request: &RunRequestV2,
     progress: Progress<'_>,
 ) -> Result<String, Error> {
     match Operation::try_from(request.operation) {

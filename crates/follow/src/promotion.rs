@@ -11,7 +11,7 @@ use crate::verification::verify_with;
 use crate::{rivals, settings};
 use bytes::Bytes;
 use proto::etcdserverpb::AlarmType;
-use proto::follow::{RunRequest, State};
+use proto::follow::{RunRequestV2, State};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
@@ -41,7 +41,7 @@ pub(crate) fn first_attempt(host: &impl Host) -> Result<u64, Error> {
 /// Fences the source and takes over from it, and describes the result.
 pub(crate) async fn promote<H: Host>(
     host: &H,
-    request: &RunRequest,
+    request: &RunRequestV2,
     progress: Progress<'_>,
 ) -> Result<String, Error> {
     let source = connect_following(host).await?;

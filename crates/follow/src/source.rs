@@ -8,7 +8,7 @@ use prost::Message;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{self as pb, AlarmType};
-use proto::follow::{FenceRequest, StatusRequest, StatusResponse};
+use proto::follow::{FenceRequestV2, StatusRequest, StatusResponse};
 use std::time::Duration;
 use tokio::time::timeout;
 use tonic::{Code, Status};
@@ -214,7 +214,7 @@ impl<C: Connection> Source<C> {
     /// Makes the source refuse writes, or `lifts` that. After an error it may still happen.
     pub(crate) async fn fence(&self, id: u64, lifts: bool) -> Result<(), Error> {
         if self.kind == Kind::RaftKv {
-            let mut request = FenceRequest::default();
+            let mut request = FenceRequestV2::default();
             (request.id, request.lifts) = (id, lifts);
             return self.request_fence(request).await;
         }
@@ -224,7 +224,7 @@ impl<C: Connection> Source<C> {
     }
 
     /// Does the same at a Raft-KV.
-    pub(crate) async fn request_fence(&self, request: FenceRequest) -> Result<(), Error> {
+    pub(crate) async fn request_fence(&self, request: FenceRequestV2) -> Result<(), Error> {
         self.call("/raftkv.follow.v1.Follow/Fence", request).await.map_err(Error::of_source)
     }
 }

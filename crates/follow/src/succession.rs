@@ -12,7 +12,7 @@ use crate::promotion::first_attempt;
 use crate::rivals;
 use crate::source::{Kind, Source};
 use crate::status::needs_source;
-use proto::follow::{self as pb, FenceRequest, StatusResponse};
+use proto::follow::{self as pb, FenceRequestV2, StatusResponse};
 use replica::{Following, implied_generation};
 use std::convert::Infallible;
 use std::time::Duration;
@@ -170,7 +170,7 @@ async fn settle(
     (successor.promoted_revision, successor.was_source_lost) =
         (rival.common_revision, own.was_source_lost || !is_old_source);
     (successor.client_urls, successor.session) = (host.state().client_urls(), status.session);
-    let mut request = FenceRequest::default();
+    let mut request = FenceRequestV2::default();
     (request.id, request.successor) = (fence_id(&own), Some(successor));
     source.request_fence(request).await.map(|()| true)
 }
@@ -236,13 +236,13 @@ async fn attach(host: &impl Host, own: &Following, revision: i64, first: u64) ->
 /// When the cluster has no quorum, or its state forbids the change.
 pub async fn serve_fence(
     host: &impl Host,
-    request: FenceRequest,
+    request: FenceRequestV2,
     is_follower: bool,
 ) -> Result<(), Status> {
     let refused = |text: &str| Err(Status::failed_precondition(format!("raft-kv: {text}")));
     const FOLLOWS: &str = "this cluster follows another, so it cannot be fenced";
     host.catch_up().await?;
-    let (state, FenceRequest { id, lifts, successor, .. }) = (host.state(), request);
+    let (state, FenceRequestV2 { id, lifts, successor, .. }) = (host.state(), request);
     let step = match successor.filter(|it| it.session != 0 && state.can_switch_over()) {
         _ if lifts && !is_follower && state.following().successor.is_some() => {
             return refused(

@@ -7,7 +7,7 @@ use crate::rivals;
 use crate::source::{Kind, Source};
 use crate::succession::is_open;
 use futures_util::future::join_all;
-use proto::follow::{RunRequest, StatusResponse};
+use proto::follow::{RunRequestV2, StatusResponse};
 use replica::{FeatureLevel, Following, SKIPPED_REVISIONS};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -37,7 +37,7 @@ enum Presence {
 /// The source of a fenced cluster is its successor.
 pub(crate) async fn take_over(
     host: &impl Host,
-    request: &RunRequest,
+    request: &RunRequestV2,
     progress: Progress<'_>,
 ) -> Result<String, Error> {
     let State { cluster, store } = current(host).await?;

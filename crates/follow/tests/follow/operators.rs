@@ -5,7 +5,7 @@ use crate::host::SimHost;
 use crate::machine::Operation;
 use crate::world::{World, ms};
 use follow::Error;
-use proto::follow::{FenceRequest, RunRequest, State};
+use proto::follow::{FenceRequestV2, RunRequestV2, State};
 use std::rc::Rc;
 use std::time::Duration;
 use store::Command;
@@ -55,7 +55,7 @@ impl SimHost {
     /// Makes the calls that the command line makes.
     async fn execute(&self, order: Order) -> Result<String, Error> {
         use proto::follow::Operation::*;
-        let mut request = RunRequest::default();
+        let mut request = RunRequestV2::default();
         (request.is_dry_run, request.is_forced) =
             (order == Order::DryRun, order == Order::ForcedTakeOver);
         if matches!(order, Order::StartWithUrls | Order::RestartWithUrls) {
@@ -86,7 +86,7 @@ impl SimHost {
     }
 
     async fn set_operators_fence(&self, is_raised: bool) -> Result<String, Error> {
-        let mut request = FenceRequest::default();
+        let mut request = FenceRequestV2::default();
         request.lifts = !is_raised;
         let served = follow::serve_fence(self, request, false).await;
         served.map(|()| String::new()).map_err(|status| Error::Obstacle(status.message().into()))

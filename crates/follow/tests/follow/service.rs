@@ -8,7 +8,7 @@ use follow::{Host as _, Member as _};
 use prost::Message;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{self as pb, AlarmType};
-use proto::follow::{FenceRequest, State, StatusResponse};
+use proto::follow::{FenceRequestV2, State, StatusResponse};
 use proto::mvccpb;
 use replica::Auth;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ impl World {
         let response = match (path.rsplit('/').next().unwrap(), release) {
             ("Status", Release::RaftKv) => self.source.borrow().status(listed_fences()),
             ("Fence", Release::RaftKv) => {
-                let FenceRequest { id, lifts, .. } = decode(request);
+                let FenceRequestV2 { id, lifts, .. } = decode(request);
                 self.set_fence(id, !lifts);
                 Vec::new()
             }

@@ -74,11 +74,21 @@ pub struct Rival {
     pub common_revision: i64,
 }
 #[non_exhaustive]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FenceRequest {
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// Removes the fence instead. The cluster serves again once it has none.
+    #[prost(bool, tag = "2")]
+    pub lifts: bool,
+}
+/// `Fence` also accepts this superset of its request. The messages of release
+/// 0.2.0 get no lists, because their Rust types must stay `Copy`.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FenceRequestV2 {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
     #[prost(bool, tag = "2")]
     pub lifts: bool,
     /// Present if the caller already accepts writes in this cluster's place.
@@ -108,11 +118,20 @@ pub struct Successor {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FenceResponse {}
 #[non_exhaustive]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RunRequest {
     #[prost(enumeration = "Operation", tag = "1")]
     pub operation: i32,
     /// Stops a promotion or a restart after its checks.
+    #[prost(bool, tag = "2")]
+    pub is_dry_run: bool,
+}
+/// `Run` also accepts this superset of its request; see `FenceRequestV2`.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RunRequestV2 {
+    #[prost(enumeration = "Operation", tag = "1")]
+    pub operation: i32,
     #[prost(bool, tag = "2")]
     pub is_dry_run: bool,
     /// The client URLs of the source's members.

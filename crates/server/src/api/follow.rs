@@ -58,7 +58,7 @@ impl Shared {
         requests: Requests,
         mut responses: Responses,
     ) -> Result<(), Status> {
-        let request: pb::RunRequest = decode(requests.only().await?)?;
+        let request: pb::RunRequestV2 = decode(requests.only().await?)?;
         if pb::Operation::try_from(request.operation).is_err() {
             return Err(Status::invalid_argument("raft-kv: this release lacks that operation"));
         }

@@ -21,8 +21,7 @@ use tokio_rustls::TlsConnector;
 
 use super::mixes::{Caller, KEYS, MIX_TIME, start_group};
 use super::{MIB, path_from};
-use crate::support::archive::connect;
-use crate::support::cluster::{Cluster, Kind, Member};
+use crate::support::cluster::{Cluster, Kind, Member, connect};
 use crate::support::kv::Connection;
 use crate::support::pki::{Ca, fields};
 use crate::support::store::{Watch, all_keys, grant, load, put};

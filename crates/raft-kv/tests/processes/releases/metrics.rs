@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 
 use crate::support::archive::{Archive, until_archived};
-use crate::support::command::{client, put, stdout};
 use crate::support::block_on;
 use crate::support::cluster::{connect, free_port};
+use crate::support::command::{client, put, stdout};
 use crate::support::http1::Http;
 use crate::support::pki::{Ca, fields};
 use crate::support::store::Watch;

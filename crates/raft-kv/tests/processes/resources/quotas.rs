@@ -1,5 +1,6 @@
 //! Quotas of prefixes and rates of users, through the commands that set them.
 
+use crate::support::command::run;
 use proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
 use tonic::Code;
@@ -55,9 +56,7 @@ fn quota_refuses_growth_of_its_prefix_only_and_survives_a_restore() {
         let save =
             format!("--user=root:{PASSWORD} snapshot save {}/s.db", cluster.folder().display());
         let endpoint = cluster.members[0].endpoint();
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-        let saved =
-            command.args(["--endpoints", &endpoint]).args(save.split(' ')).output().unwrap();
+        let saved = run(&[], &format!("--endpoints={endpoint} {save}")).await;
         assert_prints(&saved, true, &["neither quotas nor rates"]);
 
         until_archived(&cluster, 5, &format!("--user=root:{PASSWORD}")).await;
