@@ -64,6 +64,7 @@ mod input;
 mod invariants;
 mod leases;
 mod lineage;
+mod members;
 mod outbox;
 mod peer;
 mod read_state;

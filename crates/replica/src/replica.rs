@@ -1,14 +1,8 @@
 //! One member: inputs in, effects out.
 
-mod admitting;
 mod applying;
 mod archiving;
-mod health;
-mod histories;
-mod member_changes;
 mod proposing;
-mod readiness;
-mod space;
 mod time_records;
 mod values;
 
@@ -18,19 +12,26 @@ use crate::config::{Config, Limits, RoundBudget};
 use crate::context::Context;
 use crate::disk::storage::Restored;
 use crate::health::Times;
+use crate::health::coordinator::{Findings, Health};
 use crate::health::lag::Lag;
 use crate::input::Input;
 use crate::invariants::{Facts, Invariants};
 use crate::leases::Leases;
+use crate::members::changes::MemberChanges;
 use crate::outbox::Outbox;
 use crate::peer::fetch_throttle::FetchThrottle;
+use crate::peer::histories::Histories;
+use crate::peer::log_identities::LogIdentities;
 use crate::peer::message::PeerMessage;
+use crate::peer::standing::Standing;
 use crate::peer::supported_levels::SupportedLevels;
 use crate::read_state::{Exclusion, LeaderContact, ReadState};
 use crate::reply::{Reply, RequestId};
 use crate::requests::forwards::{Forwards, forward};
 use crate::requests::proposals::Proposals;
 use crate::requests::reads::Reads;
+use crate::space::coordinator::Space;
+use crate::space::disk::DiskLevel;
 use crate::state::cluster::members::Member;
 use crate::state::committed::Committed;
 use crate::state::entry::Proposal;
@@ -43,14 +44,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use store::Revision;
+use wire::peer::ReadinessRequest;
 
 use applying::Waiter;
 use archiving::Archiving;
-use health::Health;
-use histories::Histories;
-use member_changes::MemberChanges;
-use readiness::ReadinessChecks;
-use space::Space;
 use time_records::TimeRecords;
 use values::ValueWait;
 
@@ -66,7 +63,6 @@ pub struct Replica {
     leases: Leases,
     transfer: Option<Transfer>,
     member_changes: MemberChanges,
-    readiness: ReadinessChecks,
     health: Health,
     /// Requests of this round that nobody waits for any more.
     cancelled: BTreeSet<RequestId>,
@@ -78,10 +74,8 @@ pub struct Replica {
     sweep_until: Option<i64>,
     /// Answers that wait until all compacted revisions have left memory.
     after_sweep: Vec<(RequestId, Reply)>,
+    /// The parts of the last published state that change without [`Context::has_news`].
     published: Option<(Status, Revision, bool, LeaderContact)>,
-    /// The last tick at which this member had a leader.
-    led_at: u64,
-    members_changed: bool,
     histories: Histories,
     space: Space,
     time_records: TimeRecords,
@@ -118,10 +112,14 @@ impl Replica {
             state,
             limits,
             now: 0,
+            next_second: 0,
+            led_at: 0,
+            members_at_start: config.known_members,
             proposals: Proposals::new(id, config.boot_id),
             supported_levels,
             invariants: Invariants::default(),
             has_own_proposal: false,
+            has_news: true,
         };
         let mut replica = Replica {
             context,
@@ -133,13 +131,11 @@ impl Replica {
             reads: Reads::default(),
             leases,
             transfer: None,
-            member_changes: MemberChanges::new(config.known_members),
-            readiness: ReadinessChecks::default(),
+            member_changes: MemberChanges::default(),
             health: Health::new(times, election, config.leader_priority),
             waiter: None,
             revision_before: store::Revision(0),
             sweep_until: Some(i64::MAX),
-            led_at: 0,
             after_sweep: Vec::new(),
             published: None,
             histories: Histories::default(),
@@ -147,11 +143,10 @@ impl Replica {
             time_records: TimeRecords::default(),
             archiving: Archiving::default(),
             value_wait: ValueWait::default(),
-            members_changed: true,
             unsupported,
         };
-        replica.note_logs();
-        replica.note_members();
+        replica.histories.note_logs(&mut replica.context);
+        replica.member_changes.note_counted(&mut replica.context, &mut replica.leases);
         replica.leases.restore(&replica.context);
         replica
     }
@@ -177,7 +172,11 @@ impl Replica {
         if self.unsupported.is_some() {
             return self.publish(outbox);
         }
-        self.note_progress(outbox);
+        if self.health.note_progress(&self.context) {
+            // A recovery is published at once, because a start waits for it.
+            let findings = self.findings();
+            self.health.observe(&mut self.context, findings, outbox);
+        }
         self.sweep(outbox);
         self.tend_values(outbox);
         outbox.more = self.wants_to_sweep() || self.can_apply() || self.leases.more;
@@ -235,6 +234,26 @@ impl Replica {
         self.context.status()
     }
 
+    /// Returns the members as consensus counts them now.
+    pub fn membership(&self) -> &Membership {
+        self.context.node.membership()
+    }
+
+    /// Returns whether consensus is about to count other members.
+    pub fn is_changing_members(&self) -> bool {
+        self.context.node.is_changing_members()
+    }
+
+    /// Returns whether this member was removed and nobody needs it any more: its process may end.
+    pub fn is_removed(&self) -> bool {
+        self.context.known_members().is_gone(self.context.id)
+    }
+
+    /// Returns the identities of all members' logs, as this member's log tells them.
+    pub fn logs(&self) -> Arc<LogIdentities> {
+        Arc::clone(&self.histories.logs)
+    }
+
     /// Returns the bytes of all writes that wait for a leader, for its verdict, or in this member's log.
     pub fn admitted_bytes(&self) -> usize {
         let proposals = &self.context.proposals;
@@ -271,7 +290,7 @@ impl Replica {
             + usize::from(self.waiter.is_some())
             + self.after_sweep.len()
             + self.checkpoints.reclaiming.requests()
-            + self.member_changes.requests.len()
+            + self.member_changes.requests()
             + usize::from(self.transfer.is_some())
     }
 
@@ -308,7 +327,10 @@ impl Replica {
             }
             Input::NotSent(..) => {}
             Input::Connected(peer) => self.on_connected(peer, outbox),
-            Input::Supports(peer, level) => self.on_supports(peer, level, outbox),
+            Input::Supports(peer, level) => {
+                self.context.supported_levels.note(peer, level);
+                self.health.on_supports(peer, level, outbox);
+            }
             Input::Contact(peer) => {
                 self.context.node.contact(peer);
                 self.checkpoints.receiving.on_contact(&self.context, peer);
@@ -321,8 +343,8 @@ impl Replica {
             }
             Input::Propose { request, proposal } => {
                 self.context.invariants.taken += 1;
-                self.readiness.busy_at = self.context.now;
-                self.admit(request, proposal, outbox);
+                self.member_changes.readiness.note_write(&self.context);
+                self.space.admit(&mut self.context, request, proposal, outbox);
             }
             Input::Read { request } => {
                 self.context.invariants.taken += 1;
@@ -335,7 +357,10 @@ impl Replica {
             Input::Persisted(ticket) => self.on_persisted(ticket),
             Input::Fetched(fetch, entries) => self.on_fetched(fetch, entries),
             Input::Defragment { request } => self.on_defragment(request),
-            Input::Resized { space, admitted_bytes_max } => self.resize(space, admitted_bytes_max),
+            Input::Resized { space, admitted_bytes_max } => {
+                self.context.limits.admitted_bytes_max = admitted_bytes_max;
+                self.space.resize(&mut self.context, space);
+            }
             Input::DiskSpace(space) => self.on_disk_space(space),
             Input::DiskProbed(took) => self.health.disk_speed.note(took),
             Input::Following(vitals) => self.health.following = vitals,
@@ -348,6 +373,11 @@ impl Replica {
             Input::Transfer { request, to } => self.on_transfer(request, to, outbox),
             Input::Cancel(request) => _ = self.cancelled.insert(request),
         }
+    }
+
+    fn on_stopping(&mut self, outbox: &mut Outbox) {
+        let findings = self.findings();
+        self.health.on_stopping(&mut self.context, findings, outbox);
     }
 
     fn on_defragment(&mut self, request: RequestId) {
@@ -394,10 +424,10 @@ impl Replica {
         {
             self.context.reply(outbox, transfer.request, Reply::TimedOut);
         }
-        self.request_readiness(outbox);
-        self.follow_members();
+        self.member_changes.readiness.tick(&self.context, &self.space, outbox);
+        self.member_changes.follow_list(&mut self.context, &self.leases, &self.health);
         self.announce_standing(outbox);
-        self.answer_member_requests(outbox);
+        self.member_changes.answer_requests(&mut self.context, outbox);
         self.leases.tick(&mut self.context, outbox);
         for (fetch, entries) in self.fetches.tick() {
             self.context.node.fetched(fetch, entries);
@@ -405,8 +435,31 @@ impl Replica {
         self.checkpoints.tick(&mut self.context, outbox);
         self.tick_values(outbox);
         self.tend_archive();
-        self.tend_space(outbox);
-        self.tend_health(outbox);
+        self.space.tick(&mut self.context, &mut self.checkpoints, outbox);
+        let findings = self.findings();
+        self.health.tick(&mut self.context, findings, self.transfer.is_some(), outbox);
+    }
+
+    fn findings(&self) -> Findings {
+        Findings {
+            disk: self.space.disk.level(),
+            is_undersized: self.space.shortage(&self.context, &self.checkpoints).is_some(),
+            has_checkpoint_failed: self.checkpoints.failure.is_some(),
+            is_entry_blocked: self.is_entry_blocked(),
+        }
+    }
+
+    fn announce_standing(&mut self, outbox: &mut Outbox) {
+        for peer in self.histories.tick(&mut self.context) {
+            outbox.peers.push((peer, PeerMessage::Standing(Box::new(self.standing(peer)))));
+        }
+    }
+
+    /// Returns the standing in the middle of a round, when the log may be ahead of the marks that
+    /// were last published.
+    fn standing(&mut self, peer: NodeId) -> Standing {
+        self.histories.note_logs(&mut self.context);
+        Standing::of(&self.read_state(), peer)
     }
 
     fn on_peer(&mut self, from: NodeId, message: PeerMessage, outbox: &mut Outbox) {
@@ -425,8 +478,8 @@ impl Replica {
                 self.context.proposals.refused(from, boot_id, &sequences);
             }
             PeerMessage::Offer(index) => {
-                let members = self.known_members().clone();
-                self.checkpoints.receiving.on_offer(&self.context, (from, index), &members, outbox);
+                let members = self.context.known_members();
+                self.checkpoints.receiving.on_offer(&self.context, (from, index), members, outbox);
             }
             PeerMessage::ChunkRequest(chunk) => {
                 self.checkpoints.on_chunk_request(&self.context, from, chunk, outbox)
@@ -440,12 +493,17 @@ impl Replica {
             }
             PeerMessage::LeaseAgesRequest(request) => self.leases.on_ages_request(from, request),
             PeerMessage::LeaseAges(ages) => self.leases.on_ages(&self.context, from, &ages),
-            PeerMessage::Standing(standing) => self.on_standing(from, &standing, outbox),
+            PeerMessage::Standing(theirs) => {
+                let own = self.standing(from);
+                self.histories.on_standing(&mut self.context, from, (own, &theirs), outbox);
+            }
             PeerMessage::ReadinessRequest(request) => {
                 self.on_readiness_request(from, request, outbox)
             }
-            PeerMessage::Readiness(readiness) => self.on_readiness(from, readiness),
-            PeerMessage::Vitals(vitals) => self.on_vitals(from, vitals),
+            PeerMessage::Readiness(readiness) => {
+                self.member_changes.readiness.on_response(from, readiness)
+            }
+            PeerMessage::Vitals(vitals) => self.health.on_vitals(&self.context, from, vitals),
             PeerMessage::StateDigest(digest) => {
                 self.skip_unreadable((from, digest.checkpoint), outbox);
                 self.checkpoints.on_digest(&self.context, from, digest, outbox)
@@ -453,12 +511,24 @@ impl Replica {
         }
     }
 
+    fn on_readiness_request(
+        &mut self,
+        from: NodeId,
+        request: ReadinessRequest,
+        outbox: &mut Outbox,
+    ) {
+        let Replica { context, checkpoints, space, member_changes, .. } = self;
+        space.note_demand(context, checkpoints, from, request);
+        let has_space = space.shortage(context, checkpoints).is_none();
+        member_changes.readiness.on_request(context, (from, request), has_space, outbox);
+    }
+
     /// Handles a new connection. Writes on their way to a leader whose connection broke may be lost, and so
     /// may their refusals. They are sent again: a leader tells by their numbers what it has decided about.
     fn on_connected(&mut self, peer: NodeId, outbox: &mut Outbox) {
         self.context.node.connected(peer);
         self.histories.on_connected(peer);
-        self.readiness.on_connected(peer);
+        self.member_changes.readiness.on_connected(peer);
         self.resend(peer, outbox);
     }
 
@@ -475,7 +545,11 @@ impl Replica {
 
     fn on_transfer(&mut self, request: RequestId, to: Option<NodeId>, outbox: &mut Outbox) {
         self.context.invariants.taken += 1;
-        match self.context.node.transfer(to.or_else(|| self.preferred_successor())) {
+        match self
+            .context
+            .node
+            .transfer(to.or_else(|| self.health.preferred_successor(&self.context)))
+        {
             Ok(to) => {
                 let deadline = self.context.deadline();
                 let newer = Transfer { request, to, deadline };
@@ -500,9 +574,15 @@ impl Replica {
         self.leases.renewals.cancel(&cancelled);
         self.waiter.take_if(|waiter| cancelled.contains(&waiter.request));
         self.after_sweep.retain(|(waiter, _)| !cancelled.contains(waiter));
-        self.member_changes.requests.retain(|waiter| !cancelled.contains(&waiter.request));
+        self.member_changes.cancel(&cancelled);
         self.transfer.take_if(|transfer| cancelled.contains(&transfer.request));
         self.context.invariants.answered += (before - self.waiting()) as u64;
+    }
+
+    fn update_disk(&mut self) {
+        let lacks_space = self.checkpoint_lacks_space();
+        self.space.update_disk(&mut self.context, &self.checkpoints, lacks_space);
+        self.leases.is_log_full = self.space.disk.level() == DiskLevel::Exhausted;
     }
 
     /// Lets consensus act until nothing is left to do.
@@ -514,7 +594,7 @@ impl Replica {
             self.raise_feature_level();
             self.checkpoints.propose_if_needed(&mut self.context);
             self.propose(outbox);
-            self.measure_lag();
+            self.health.measure_lag(&mut self.context);
             self.reads.ask(&mut self.context.node);
             self.leases.tend(&mut self.context, outbox);
             // No more than what is applied soon is taken out of the log.
@@ -586,7 +666,9 @@ impl Replica {
         outbox.fetches.extend(ready.fetches.into_iter().map(FetchThrottle::shorten));
         for notice in ready.notices {
             match notice {
-                Notice::Contradicted { .. } => self.exclude(Exclusion::Diverged),
+                Notice::Contradicted { .. } => {
+                    self.histories.exclude(&mut self.context, Exclusion::Diverged)
+                }
                 Notice::NeedsCheckpoint { .. } => self.checkpoints.offer(&self.context, outbox),
                 Notice::Replaced { .. } | Notice::LostEntries { .. } => {}
             }
@@ -632,7 +714,7 @@ impl Replica {
         self.committed.clear();
         self.value_wait = ValueWait::default();
         self.checkpoints.on_installed(&self.context);
-        self.note_members();
+        self.member_changes.note_counted(&mut self.context, &mut self.leases);
         self.leases.restore(&self.context);
         // The checkpoint may already include these proposals, so their outcome is unknown.
         let unfinished = self.waiter.take().map(|waiter| waiter.request);
@@ -642,28 +724,18 @@ impl Replica {
         self.serve_reads(outbox);
     }
 
-    /// Returns whether this member has a leader, or for how long it has had none.
-    fn leader_contact(&self) -> LeaderContact {
-        if self.context.node.hears_leader() {
-            return LeaderContact::Present;
-        }
-        // The first tick may have come at once.
-        let ticks = (self.context.now - self.led_at).saturating_sub(1);
-        LeaderContact::after_elections(ticks / self.context.limits.election_ticks)
-    }
-
     fn publish(&mut self, outbox: &mut Outbox) {
-        let (state, contact) = (&self.context.state, self.leader_contact());
+        let (state, contact) = (&self.context.state, self.context.leader_contact());
         let now = (self.status(), state.revision(), state.is_sweeping(), contact);
         if contact == LeaderContact::Present {
-            self.led_at = self.context.now;
+            self.context.led_at = self.context.now;
         }
-        self.note_logs();
-        if self.published == Some(now) && !self.members_changed {
+        self.histories.note_logs(&mut self.context);
+        if self.published == Some(now) && !self.context.has_news {
             return;
         }
         self.published = Some(now);
-        self.members_changed = false;
+        self.context.has_news = false;
         self.date_applied();
         outbox.published = Some(self.read_state());
     }
@@ -676,19 +748,19 @@ impl Replica {
             is_view_whole: whole.is_some(),
             partial_copy: state.cluster().following.partial.map(|_| Box::new(state.view())),
             status: self.status(),
-            has_quorum: self.has_quorum(),
-            leader_contact: self.leader_contact(),
+            has_quorum: self.context.has_quorum(),
+            leader_contact: self.context.leader_contact(),
             connected: Arc::clone(&self.histories.connected),
             dated: self.time_records.dated,
             disk: self.space.disk.level(),
-            shortage: self.shortage(),
+            shortage: self.space.shortage(&self.context, &self.checkpoints),
             health: Arc::clone(&self.health.seen),
             repair_waits_for_archive: self.archiving.repair_waits,
             last_handover: self.health.last_handover,
             is_pacing: self.health.pacing.is_active(),
             exclusion: self.histories.exclusion,
             cluster: Arc::clone(self.context.state.cluster()),
-            known_members: self.known_members().clone(),
+            known_members: self.context.known_members().clone(),
             membership: Arc::clone(&self.member_changes.counted),
             // A replay may pass an earlier time at which this member was alone.
             is_alone: self.context.node.is_alone_since(state.applied().index),

@@ -2,6 +2,7 @@
 
 pub(crate) mod fetch_throttle;
 pub(crate) mod frames;
+pub(crate) mod histories;
 pub(crate) mod log_identities;
 pub(crate) mod message;
 pub(crate) mod queue;

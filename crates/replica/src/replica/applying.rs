@@ -84,7 +84,7 @@ impl Replica {
         }
         self.fetches.note_applied(entry.bytes());
         if members_changed {
-            self.on_members_changed(entry);
+            self.member_changes.on_changed(&mut self.context, &mut self.leases, entry);
         }
         let revision = self.context.state.revision();
         let made = (self.revision_before < revision).then_some(revision);
@@ -100,7 +100,8 @@ impl Replica {
             return;
         };
         if let Reply::MembersChanged(result) = reply {
-            return self.wait_for_members(request, entry, result, outbox);
+            let Replica { member_changes, context, .. } = self;
+            return member_changes.reply_when_complete(context, request, entry, result, outbox);
         }
         let is_compacted = matches!(reply, Reply::Applied { outcome: Ok(_), .. });
         if physical && is_compacted && self.context.state.is_sweeping() {

@@ -15,7 +15,7 @@ pub(super) struct Archiving {
 impl Replica {
     /// Returns the archive's last entry, unless this member is in no position to upload more.
     pub(super) fn uploaded(&self) -> Option<Index> {
-        let uploads = self.status().leader == Some(self.context.id) && !self.health.is_stopping;
+        let uploads = self.status().leader == Some(self.context.id) && !self.health.is_stopping();
         uploads.then_some(self.archiving.archived)
     }
 
@@ -24,10 +24,10 @@ impl Replica {
     pub(super) fn tend_archive(&mut self) {
         let waits = self.checkpoints.waits_for_archive(&self.context, self.uploaded());
         if std::mem::replace(&mut self.archiving.repair_waits, waits) != waits {
-            self.published = None;
+            self.context.has_news = true;
         }
         if waits && self.transfer.is_none() {
-            let _ = self.context.node.transfer(self.preferred_successor());
+            let _ = self.context.node.transfer(self.health.preferred_successor(&self.context));
         }
     }
 }

@@ -49,7 +49,7 @@ impl Replica {
         let waits = self.context.proposals.is_waiting(leader, term);
         if leader != self.context.id {
             if waits {
-                let proposals = self.take_writes(leader, term, outbox);
+                let proposals = self.space.take_writes(&mut self.context, leader, term, outbox);
                 if !proposals.is_empty() {
                     forward(leader, term, proposals, self.context.limits.forward_bytes_max, outbox);
                 }
@@ -65,10 +65,10 @@ impl Replica {
             self.forwards.refuse(term, &forwarded, outbox);
             return;
         }
-        let own = self.take_writes(leader, term, outbox);
+        let own = self.space.take_writes(&mut self.context, leader, term, outbox);
         let mut all: Vec<Bytes> = forwarded.into_iter().chain(own).collect();
         self.leases.note_revocations(&all);
-        self.judge_member_changes(&mut all);
+        self.member_changes.judge(&self.context, &self.health, &mut all);
         self.context.node.propose(all).expect("it leads and hands nothing over");
     }
 
@@ -92,6 +92,10 @@ impl Replica {
         if free == 0 && proposals.waiting_bytes() > 0 {
             self.forwards.enqueue(Queued { member: self.context.id, term, proposal: None });
         }
+    }
+
+    fn has_space_for(&self, forwarded: &Bytes) -> bool {
+        self.space.has_space_for(&self.context, forwarded, self.forwards.accepted_bytes())
     }
 
     /// Returns whether this leader's log admits no further write. The size of that write does not

@@ -14,8 +14,6 @@ use wire::log::TimeRecord;
 pub(super) struct TimeRecords {
     /// The last entry that needs no further record from this member.
     covered: Index,
-    /// The second of Unix time that begins next; 0 if it is unknown.
-    pub(super) next_second: u64,
     /// A record that could not be proposed, as during a transfer of leadership, and its term.
     refused: Option<(Term, TimeRecord)>,
     /// See [`crate::ReadState::dated`].
@@ -25,7 +23,7 @@ pub(super) struct TimeRecords {
 impl Replica {
     /// Takes the second of Unix time that begins next.
     pub fn set_next_second(&mut self, second: u64) {
-        self.time_records.next_second = second;
+        self.context.next_second = second;
     }
 
     /// Notes the time of the entries that this round has applied. Only their leader does, because
@@ -33,7 +31,7 @@ impl Replica {
     pub(super) fn date_applied(&mut self) {
         let (applied, records) = (self.context.state.applied(), &mut self.time_records);
         if applied.index.0 > records.dated.index && self.context.leads(applied.term) {
-            let second = self.health.agreed_second(records.next_second);
+            let second = self.health.agreed_second(self.context.next_second);
             let revision = self.context.state.revision().0;
             records.dated = TimeRecord { second, revision, index: applied.index.0, archived: 0 };
         }

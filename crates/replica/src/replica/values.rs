@@ -53,6 +53,15 @@ impl Replica {
             && !self.checkpoint_lacks_space()
     }
 
+    /// Returns whether entries would wait for a checkpoint that has failed, and no voter can serve instead.
+    pub(super) fn checkpoint_lacks_space(&self) -> bool {
+        let node = &self.context.node;
+        self.checkpoints.lacks_space(&self.context, || {
+            node.is_alone()
+                || self.health.all_peers_have(node.membership(), Impairment::CheckpointsFail)
+        })
+    }
+
     /// Returns whether an append must be dropped, because entries stay in memory until they are applied.
     /// The leader sends them again.
     pub(super) fn has_no_memory_for(&self, message: &Message) -> bool {
@@ -72,7 +81,7 @@ impl Replica {
             outbox.values = Some((next, request.with_orders(orders_of(&entry.payload))));
         }
         if store.adopt_moved(ADOPTED_BLOCKS_MAX) {
-            self.published = None;
+            self.context.has_news = true;
         }
         if let Some(bytes) = self.space.limits.cache_bytes {
             let for_values = bytes.saturating_sub(store.memory());
@@ -111,8 +120,8 @@ impl Replica {
     /// Fetches a checkpoint that a peer has just written, if this member cannot apply its way there.
     pub(super) fn skip_unreadable(&mut self, checkpoint: (NodeId, Index), outbox: &mut Outbox) {
         if self.is_entry_blocked() && checkpoint.1 > self.context.node.status().applied {
-            let members = self.known_members().clone();
-            self.checkpoints.receiving.on_offer(&self.context, checkpoint, &members, outbox);
+            let members = self.context.known_members();
+            self.checkpoints.receiving.on_offer(&self.context, checkpoint, members, outbox);
         }
     }
 
@@ -128,10 +137,10 @@ impl Replica {
         let stalled = self.value_wait.stalled.filter(|(since, _)| *since == applied);
         self.value_wait.stalled = self.is_apply_paused().then(|| stalled.unwrap_or((applied, due)));
         if self.value_wait.stalled.is_some_and(|(_, at)| at <= self.context.now)
-            && let Some(to) = self
-                .fit_to_lead()
-                .into_keys()
-                .find(|id| self.context.node.keeps_up(*id) && self.health.reached_by(*id) > applied)
+            && let Some(to) =
+                self.health.fit_to_lead(&self.context).into_keys().find(|id| {
+                    self.context.node.keeps_up(*id) && self.health.reached_by(*id) > applied
+                })
         {
             self.value_wait.stalled = None;
             let _ = self.context.node.transfer(Some(to));

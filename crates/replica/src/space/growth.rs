@@ -1,5 +1,6 @@
 //! The bytes that a write adds to the store.
 
+use crate::space::disk::DiskLevel;
 use crate::state::cluster::following::Following;
 use crate::state::entry::Proposal;
 use crate::state::kind::RequestKind;
@@ -14,6 +15,15 @@ pub(crate) fn quota_bytes(kind: RequestKind, request: &[u8]) -> u64 {
     match kind.decode_for_following(body.clone()) {
         Ok(step) if Following::adds_data(&step) => request.len() as u64,
         _ => kind.decode_command(body).map_or(0, |command| command.quota_bytes()),
+    }
+}
+
+/// Returns whether a disk at this level refuses a request.
+pub(super) fn is_refused_at(level: DiskLevel, kind: RequestKind, request: &[u8]) -> bool {
+    match level {
+        DiskLevel::Ample | DiskLevel::Low | DiskLevel::Short => false,
+        DiskLevel::Full => quota_bytes(kind, request) > 0,
+        DiskLevel::Exhausted => kind.is_of_store() || quota_bytes(kind, request) > 0,
     }
 }
 

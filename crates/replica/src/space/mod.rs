@@ -1,7 +1,9 @@
 //! A member's decisions about space: how full its disk is, when it compacts, and which alarms it
 //! raises. `docs/decisions/0016-space-manages-itself.md` gives the reasons.
 
-pub(crate) mod auto_compaction;
+mod admitting;
+mod auto_compaction;
+pub(crate) mod coordinator;
 pub(crate) mod disk;
 pub(crate) mod growth;
 pub(crate) mod quota;

@@ -8,8 +8,10 @@
 //! Whether members are alive only the leader knows, and a change that needs it must not be half done. So the leader
 //! looks at each request before it proposes it, and proposes its refusal in its place.
 
-use super::Replica;
 use crate::context::Context;
+use crate::health::coordinator::Health;
+use crate::leases::Leases;
+use crate::members::readiness::ReadinessChecks;
 use crate::outbox::Outbox;
 use crate::reply::{Reply, RequestId};
 use crate::state::auth::Actor;
@@ -27,12 +29,11 @@ use wire::log::{MemberChange, RefuseChange};
 
 /// Everything about changes of members that is not replicated.
 #[derive(Debug, Default)]
-pub(super) struct MemberChanges {
-    pub(super) requests: Vec<MemberRequest>,
+pub(crate) struct MemberChanges {
+    requests: Vec<MemberRequest>,
     /// The members that consensus counts, after the last entry that is applied.
-    pub(super) counted: Arc<Membership>,
-    /// The list that was known at the start.
-    known: Members,
+    pub(crate) counted: Arc<Membership>,
+    pub(crate) readiness: ReadinessChecks,
     /// The last change of the list that this member proposed.
     proposed: Position,
     /// The last term in which this member tried to transfer leadership because it is leaving.
@@ -43,99 +44,85 @@ pub(super) struct MemberChanges {
 
 /// A request whose change is in the list of members, and not complete.
 #[derive(Debug)]
-pub(super) struct MemberRequest {
-    pub(super) request: RequestId,
+struct MemberRequest {
+    request: RequestId,
     deadline: u64,
     change: MemberChange,
     result: Result<(), MemberRefusal>,
 }
 
 impl MemberChanges {
-    pub(super) fn new(known: Members) -> MemberChanges {
-        MemberChanges { known, ..MemberChanges::default() }
-    }
-}
-
-impl Replica {
-    /// Returns the members as consensus counts them now.
-    pub fn membership(&self) -> &Membership {
-        self.context.node.membership()
+    /// Counts the requests that have not been answered.
+    pub(crate) fn requests(&self) -> usize {
+        self.requests.len()
     }
 
-    /// Returns whether consensus is about to count other members.
-    pub fn is_changing_members(&self) -> bool {
-        self.context.node.is_changing_members()
-    }
-
-    /// Returns whether this member was removed and nobody needs it any more: its process may end.
-    pub fn is_removed(&self) -> bool {
-        self.known_members().is_gone(self.context.id)
-    }
-
-    /// Returns the newest list that this member knows.
-    pub(super) fn known_members(&self) -> &Members {
-        let (applied, known) = (self.context.state.member_list(), &self.member_changes.known);
-        if known.version > applied.version { known } else { applied }
+    pub(crate) fn cancel(&mut self, cancelled: &BTreeSet<RequestId>) {
+        self.requests.retain(|waiter| !cancelled.contains(&waiter.request));
     }
 
     /// Follows an entry that has changed the list, or whom consensus counts.
-    pub(super) fn on_members_changed(&mut self, entry: &Entry) {
-        self.note_members();
-        if entry.kind == EntryKind::Command && !self.context.state.member_list().leaving.is_empty()
-        {
-            self.member_changes.removed_at = self.context.now;
+    pub(crate) fn on_changed(&mut self, context: &mut Context, leases: &mut Leases, entry: &Entry) {
+        self.note_counted(context, leases);
+        if entry.kind == EntryKind::Command && !context.state.member_list().leaving.is_empty() {
+            self.removed_at = context.now;
         }
-        if entry.kind == EntryKind::Membership && self.member_changes.counted.is_joint() {
-            self.leases.on_other_voters(&self.context, &self.member_changes.counted);
+        if entry.kind == EntryKind::Membership && self.counted.is_joint() {
+            leases.on_other_voters(context, &self.counted);
         }
     }
 
     /// Notes whom consensus counts after the last entry that is applied.
-    pub(super) fn note_members(&mut self) {
-        let counted = self.context.node.membership_at(self.context.state.applied().index);
-        self.context.state.note_counted(counted);
+    pub(crate) fn note_counted(&mut self, context: &mut Context, leases: &mut Leases) {
+        let counted = context.node.membership_at(context.state.applied().index);
+        context.state.note_counted(counted);
         // A round of renewals may wait for somebody who is gone.
-        self.leases.renewals.begin_anew();
-        self.member_changes.counted = Arc::new(counted.clone());
-        self.members_changed = true;
+        leases.renewals.begin_anew();
+        self.counted = Arc::new(counted.clone());
+        context.has_news = true;
     }
 
     /// Replies to the request of this entry once its change is complete. "Not found" waits for a
     /// member that is leaving, because tools take it as permission to stop that member.
-    pub(super) fn wait_for_members(
+    pub(crate) fn reply_when_complete(
         &mut self,
+        context: &mut Context,
         request: RequestId,
         entry: &Entry,
         result: Result<(), MemberRefusal>,
         outbox: &mut Outbox,
     ) {
         let change = Header::decode(&entry.payload).ok().and_then(|(_, body)| parse(body).ok());
-        let is_leaving = |id| self.context.state.member_list().get(NodeId(id)).is_some();
+        let is_leaving = |id| context.state.member_list().get(NodeId(id)).is_some();
         let must_wait = |change: &MemberChange| {
             result.is_ok() || result == Err(MemberRefusal::NotFound) && is_leaving(change.member_id)
         };
         let Some(change) = change.filter(must_wait) else {
-            return self.context.reply(outbox, request, Reply::MembersChanged(result));
+            return context.reply(outbox, request, Reply::MembersChanged(result));
         };
-        let deadline = self.context.deadline();
-        self.member_changes.requests.push(MemberRequest { request, deadline, change, result });
+        let deadline = context.deadline();
+        self.requests.push(MemberRequest { request, deadline, change, result });
     }
 
     /// Answers requests whose changes are complete, and those that have waited for long.
-    pub(super) fn answer_member_requests(&mut self, outbox: &mut Outbox) {
-        for waiting in std::mem::take(&mut self.member_changes.requests) {
-            if self.is_complete(&waiting) {
-                self.context.reply(outbox, waiting.request, Reply::MembersChanged(waiting.result));
-            } else if waiting.deadline <= self.context.now {
-                self.context.reply(outbox, waiting.request, Reply::TimedOut);
+    pub(crate) fn answer_requests(&mut self, context: &mut Context, outbox: &mut Outbox) {
+        for waiting in std::mem::take(&mut self.requests) {
+            if self.is_complete(context, &waiting) {
+                context.reply(outbox, waiting.request, Reply::MembersChanged(waiting.result));
+            } else if waiting.deadline <= context.now {
+                context.reply(outbox, waiting.request, Reply::TimedOut);
             } else {
-                self.member_changes.requests.push(waiting);
+                self.requests.push(waiting);
             }
         }
     }
 
-    fn is_complete(&self, MemberRequest { change, result, .. }: &MemberRequest) -> bool {
-        let (id, counted) = (NodeId(change.member_id), &self.member_changes.counted);
+    fn is_complete(
+        &self,
+        context: &Context,
+        MemberRequest { change, result, .. }: &MemberRequest,
+    ) -> bool {
+        let (id, counted) = (NodeId(change.member_id), &self.counted);
         let is_counted = match change.change {
             _ if result.is_err() => false,
             Some(Change::Add(_)) => counted.contains(id),
@@ -143,35 +130,37 @@ impl Replica {
             Some(Change::Remove(_)) => false,
             Some(Change::Update(_) | Change::Refuse(_)) | None => return true,
         };
-        is_counted && !counted.is_joint() || self.context.state.member_list().is_gone(id)
+        is_counted && !counted.is_joint() || context.state.member_list().is_gone(id)
     }
 
     /// Returns whether this member leads, and has applied all changes of the list that its log has.
-    fn has_latest_list(&self) -> bool {
-        let applied = self.context.state.applied();
-        self.context.leads(applied.term) && applied >= self.member_changes.proposed
+    fn has_latest_list(&self, context: &Context) -> bool {
+        let applied = context.state.applied();
+        context.leads(applied.term) && applied >= self.proposed
     }
 
     /// Has consensus count the members that the list has, if this member leads and that is not so.
-    pub(super) fn follow_members(&mut self) {
-        let is_due = self.context.state.feature_level() >= FeatureLevel::MEMBERS
-            && self.has_latest_list()
+    pub(crate) fn follow_list(&mut self, context: &mut Context, leases: &Leases, health: &Health) {
+        let is_due = context.state.feature_level() >= FeatureLevel::MEMBERS
+            && self.has_latest_list(context)
             // Only the voters of before can tell when leases were renewed.
-            && self.leases.is_ready()
-            && !self.context.node.is_changing_members();
+            && leases.is_ready()
+            && !context.node.is_changing_members();
         if !is_due {
             return;
         }
-        let (mut voters, mut learners) = roles(&self.context.state.members());
-        if !voters.contains(&self.context.id) {
-            self.transfer_before_leaving(&voters);
+        let (mut voters, mut learners) = roles(&context.state.members());
+        if !voters.contains(&context.id) {
+            self.transfer_before_leaving(context, &voters);
         }
-        if self.is_removed_member_draining() {
+        if self.is_removed_member_draining(context) {
             return;
         }
-        learners.extend(voters.extract_if(.., |id| !self.is_fit_to_vote(*id)));
+        learners.extend(
+            voters.extract_if(.., |id| !self.readiness.is_fit_to_vote(context, health, *id)),
+        );
         while let Err(ChangeError::Behind(id)) =
-            self.context.node.change_members(voters.iter().copied(), learners.iter().copied())
+            context.node.change_members(voters.iter().copied(), learners.iter().copied())
         {
             voters.remove(&id);
             learners.insert(id);
@@ -180,63 +169,70 @@ impl Replica {
 
     /// Returns whether to wait for a removed member, which may be killed as soon as it is gone. One
     /// that does not report in time, or runs an older release, gets an election timeout.
-    fn is_removed_member_draining(&self) -> bool {
-        let Context { now, limits, state, .. } = &self.context;
-        *now < self.member_changes.removed_at + limits.election_ticks
-            && state.member_list().leaving.iter().any(|member| self.is_draining(member.id))
+    fn is_removed_member_draining(&self, context: &Context) -> bool {
+        let Context { now, limits, state, .. } = context;
+        *now < self.removed_at + limits.election_ticks
+            && state
+                .member_list()
+                .leaving
+                .iter()
+                .any(|member| self.readiness.is_draining(context, member.id))
     }
 
     /// Transfers leadership to one who stays, once in a term. Consensus would do that in the middle of the change,
     /// when no majority knows how old leases are, and all would begin anew.
-    fn transfer_before_leaving(&mut self, staying: &BTreeSet<NodeId>) {
-        let term = self.context.state.applied().term;
+    fn transfer_before_leaving(&mut self, context: &mut Context, staying: &BTreeSet<NodeId>) {
+        let term = context.state.applied().term;
         let is_able =
-            |id: &NodeId| self.membership().is_voter(*id) && self.context.node.keeps_up(*id);
+            |id: &NodeId| context.node.membership().is_voter(*id) && context.node.keeps_up(*id);
         if let Some(to) = staying.iter().copied().find(is_able)
-            && self.member_changes.transferred_in < term
-            && self.context.node.transfer(Some(to)).is_ok()
+            && self.transferred_in < term
+            && context.node.transfer(Some(to)).is_ok()
         {
-            self.member_changes.transferred_in = term;
+            self.transferred_in = term;
         }
     }
 
     /// Puts refusals in the place of those changes of members that this leader must not propose.
-    pub(super) fn judge_member_changes(&mut self, entries: &mut [Bytes]) {
+    pub(crate) fn judge(&mut self, context: &Context, health: &Health, entries: &mut [Bytes]) {
         for (entry, number) in entries.iter_mut().zip(1..) {
             if entry.get(1) == Some(&(RequestKind::MemberChange as u8))
                 && let Ok((_, body)) = Header::decode(entry)
                 && let Ok(change) = parse(body.clone())
             {
                 if let Err(refusal) =
-                    self.check_member_change(&Actor::of_entry(entry, &body), &change)
+                    self.check(context, health, &Actor::of_entry(entry, &body), &change)
                 {
                     let refuse = Some(Change::Refuse(RefuseChange { reason: refusal as u32 }));
                     *entry = with_request(entry, &body, &MemberChange { change: refuse, ..change });
                 } else {
-                    let Position { term, index } = self.context.node.status().last;
-                    self.member_changes.proposed = Position::new(term, Index(index.0 + number));
+                    let Position { term, index } = context.node.status().last;
+                    self.proposed = Position::new(term, Index(index.0 + number));
                 }
             }
         }
     }
 
-    fn check_member_change(
+    fn check(
         &self,
+        context: &Context,
+        health: &Health,
         actor: &Actor,
         change: &MemberChange,
     ) -> Result<(), MemberRefusal> {
         let require = |holds: bool, refusal| if holds { Ok(()) } else { Err(refusal) };
         // Two removals may be harmless each, and too many together.
-        require(self.has_latest_list(), MemberRefusal::InProgress)?;
-        self.context.state.authorize_admin(actor).map_err(|_| MemberRefusal::Denied)?;
-        let before = self.context.state.member_list();
+        require(self.has_latest_list(context), MemberRefusal::InProgress)?;
+        context.state.authorize_admin(actor).map_err(|_| MemberRefusal::Denied)?;
+        let before = context.state.member_list();
         let after = before.after(change)?;
-        let keeps_up = |id| self.context.node.keeps_up(id) && self.is_fit_to_vote(id);
+        let keeps_up =
+            |id| context.node.keeps_up(id) && self.readiness.is_fit_to_vote(context, health, id);
         // A failed joiner has no vote. One that has never started counts all the same, as in etcd.
         let counts = |member: &&Member| {
             member.id == NodeId(change.member_id)
                 || member.name.is_empty()
-                || self.membership().is_voter(member.id)
+                || context.node.membership().is_voter(member.id)
                 || keeps_up(member.id)
         };
         let voters_of = |list: &Members| -> BTreeSet<NodeId> {
@@ -248,21 +244,21 @@ impl Replica {
         let is_strict = change.is_strict && voters != voters_before && !is_second;
         let has_started = |id| after.get(id).is_some_and(|member| !member.name.is_empty());
         require(!is_strict || is_majority(&voters, has_started), MemberRefusal::NotEnoughStarted)?;
-        let health = self.cluster_health();
-        let would_work = |voters: &BTreeSet<NodeId>| health.has_quorum_of(voters, keeps_up);
+        let cluster = health.of_cluster(context);
+        let would_work = |voters: &BTreeSet<NodeId>| cluster.has_quorum_of(voters, keeps_up);
         match &change.change {
             Some(Change::Promote(_)) => {
                 require(keeps_up(NodeId(change.member_id)), MemberRefusal::Behind)?;
             }
             Some(Change::Add(add)) => {
-                require(!self.context.node.hears(NodeId(add.replaces)), MemberRefusal::Alive)?;
+                require(!context.node.hears(NodeId(add.replaces)), MemberRefusal::Alive)?;
                 require(!is_strict || would_work(&voters), MemberRefusal::NoQuorum)?;
             }
             _ => {}
         }
         let loses_voter = !voters.is_superset(&voters_before);
         // Who has never kept up is no voter yet.
-        voters.retain(|id| self.membership().is_voter(*id) || keeps_up(*id));
+        voters.retain(|id| context.node.membership().is_voter(*id) || keeps_up(*id));
         require(!loses_voter || would_work(&voters), MemberRefusal::NoQuorum)
     }
 }

@@ -3,18 +3,18 @@
 //! Each voter raises and clears its own NOSPACE alarm. A learner raises none, because the cluster
 //! does not depend on it. The leader raises CORRUPT, because a member with wrong data exits.
 
-use super::Replica;
-use super::admitting::is_refused_at;
+use crate::checkpoint::coordinator::Checkpoints;
 use crate::checkpoint::digests::Agreement;
 use crate::config::SpaceLimits;
-use crate::health::impairment::Impairment;
+use crate::context::Context;
 use crate::outbox::Outbox;
 use crate::reply::{AlarmKind, Reply};
 use crate::space::auto_compaction::AutoCompaction;
 use crate::space::disk::{DiskLevel, DiskPressure};
+use crate::space::growth::is_refused_at;
 use crate::space::quota::Quota;
 use crate::space::shortage::Shortage;
-use crate::state::cluster::alarms::{Alarm, AlarmCause, Alarms};
+use crate::state::cluster::alarms::{Alarm, AlarmCause};
 use crate::state::entry::Proposal;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::kind::RequestKind;
@@ -31,9 +31,9 @@ const RECHECK_ELECTIONS: u64 = 5;
 
 /// Everything about space that is not replicated.
 #[derive(Debug)]
-pub(super) struct Space {
-    pub(super) disk: DiskPressure,
-    pub(super) limits: SpaceLimits,
+pub(crate) struct Space {
+    pub(crate) disk: DiskPressure,
+    pub(crate) limits: SpaceLimits,
     /// The last leader that reported its size and quota to this member, and the report.
     demand: Option<(NodeId, ReadinessRequest)>,
     /// The smallest size of the store since this member's quota alarm was last active; 0 before the
@@ -52,7 +52,7 @@ pub(super) struct Space {
 }
 
 impl Space {
-    pub(super) fn new(limits: SpaceLimits, tick: Duration) -> Space {
+    pub(crate) fn new(limits: SpaceLimits, tick: Duration) -> Space {
         Space {
             disk: DiskPressure::new(limits.reserve_bytes),
             limits,
@@ -65,58 +65,66 @@ impl Space {
             judged: BTreeMap::new(),
         }
     }
-}
 
-impl Replica {
     /// Takes the quota of another memory limit. The alarm follows at the next tick.
-    pub(super) fn resize(&mut self, limits: SpaceLimits, admitted_bytes_max: usize) {
-        self.context.limits.admitted_bytes_max = admitted_bytes_max;
-        self.space.limits = limits;
-        self.space.alarmed_bytes = 0;
-        self.published = None;
+    pub(crate) fn resize(&mut self, context: &mut Context, limits: SpaceLimits) {
+        self.limits = limits;
+        self.alarmed_bytes = 0;
+        context.has_news = true;
     }
 
-    pub(super) fn quota(&self) -> Quota {
-        let store = self.context.state.store();
-        Quota::new(self.space.limits.quota_for(store.size(), store.memory()))
+    pub(super) fn quota(&self, context: &Context) -> Quota {
+        let store = context.state.store();
+        Quota::new(self.limits.quota_for(store.size(), store.memory()))
     }
 
     /// Returns the leader's report, unless this member is a voter.
-    pub(super) fn demand(&self) -> Option<(NodeId, ReadinessRequest)> {
-        self.space.demand.filter(|_| !self.membership().is_voter(self.context.id))
+    pub(super) fn demand(&self, context: &Context) -> Option<(NodeId, ReadinessRequest)> {
+        self.demand.filter(|_| !context.node.membership().is_voter(context.id))
     }
 
     /// Returns this leader's report of the space that a voter needs.
-    pub(super) fn space_demand(&self) -> ReadinessRequest {
+    pub(crate) fn own_demand(&self, context: &Context) -> ReadinessRequest {
         ReadinessRequest {
-            applied: self.context.state.applied().index.0,
-            store_bytes: self.context.state.charged_bytes(None),
-            quota_bytes: self.quota().bytes(),
-            memory_bytes: self.context.state.store().memory(),
+            applied: context.state.applied().index.0,
+            store_bytes: context.state.charged_bytes(None),
+            quota_bytes: self.quota(context).bytes(),
+            memory_bytes: context.state.store().memory(),
         }
     }
 
-    pub(super) fn note_demand(&mut self, leader: NodeId, demand: ReadinessRequest) {
-        let before = self.shortage();
-        self.space.demand = Some((leader, demand));
-        if self.shortage() != before {
-            self.published = None;
+    pub(crate) fn note_demand(
+        &mut self,
+        context: &mut Context,
+        checkpoints: &Checkpoints,
+        leader: NodeId,
+        demand: ReadinessRequest,
+    ) {
+        let before = self.shortage(context, checkpoints);
+        self.demand = Some((leader, demand));
+        if self.shortage(context, checkpoints) != before {
+            context.has_news = true;
         }
     }
 
     /// Returns the space that this member lacks to become a voter.
-    pub(super) fn shortage(&self) -> Option<Shortage> {
-        let (_, ReadinessRequest { store_bytes, quota_bytes, memory_bytes, .. }) = self.demand()?;
-        let (Space { disk, limits, .. }, state) = (&self.space, &self.context.state);
+    pub(crate) fn shortage(
+        &self,
+        context: &Context,
+        checkpoints: &Checkpoints,
+    ) -> Option<Shortage> {
+        let (_, ReadinessRequest { store_bytes, quota_bytes, memory_bytes, .. }) =
+            self.demand(context)?;
+        let (Space { disk, limits, .. }, state) = (self, &context.state);
         let memory_bytes = if memory_bytes == 0 { store_bytes } else { memory_bytes };
         let quota = Quota::new(limits.quota_for(store_bytes, memory_bytes));
         let own_bytes = state.charged_bytes(None);
-        let for_tombstones = self.charged_bytes().saturating_sub(own_bytes);
+        let for_tombstones = self.charged_bytes(context).saturating_sub(own_bytes);
         let needed =
             Quota::new(quota_bytes).needed_beside(store_bytes.saturating_add(for_tombstones));
         let quota_bytes = (quota.bytes() < needed).then_some(needed);
         // A checkpoint in flight counts in full. The level does not, and so looks ample meanwhile.
-        let unwritten = self.checkpoints.unwritten_bytes(state.store_bytes());
+        let unwritten = checkpoints.unwritten_bytes(state.store_bytes());
         let is_short = disk.level() >= DiskLevel::Short || disk.lacking_for(unwritten) > 0;
         // The rest of the store is written to the log, and then to a checkpoint.
         let rest = store_bytes.saturating_sub(own_bytes).saturating_mul(2);
@@ -129,169 +137,160 @@ impl Replica {
         })
     }
 
-    /// Returns whether entries would wait for a checkpoint that has failed, and no voter can serve instead.
-    pub(super) fn checkpoint_lacks_space(&self) -> bool {
-        let node = &self.context.node;
-        self.checkpoints.lacks_space(&self.context, || {
-            node.is_alone()
-                || self.health.all_peers_have(node.membership(), Impairment::CheckpointsFail)
-        })
-    }
-
-    /// Updates the level of the disk from its last measurement and the writes since.
-    pub(super) fn update_disk(&mut self) {
-        let lacks_space = self.checkpoint_lacks_space();
-        let (disk, context) = (&mut self.space.disk, &mut self.context);
+    /// Updates the level of the disk from its last measurement and the writes since. It counts as
+    /// full while the next checkpoint `lacks_space`.
+    pub(crate) fn update_disk(
+        &mut self,
+        context: &mut Context,
+        checkpoints: &Checkpoints,
+        lacks_space: bool,
+    ) {
+        let disk = &mut self.disk;
         let (before, leads) = (disk.level(), context.node.status().leader == Some(context.id));
         let needed = match lacks_space {
             true => u64::MAX,
-            false => self.checkpoints.next_bytes(context.state.store_bytes()),
+            false => checkpoints.next_bytes(context.state.store_bytes()),
         };
         disk.update(needed, leads, (context.now, context.after_elections(1)));
         context.proposals.set_disk_window(disk.write_window());
-        self.leases.is_log_full = disk.level() == DiskLevel::Exhausted;
         if disk.level() != before {
-            self.published = None;
+            context.has_news = true;
         }
     }
 
     /// Refuses queued writes for which there is no space any more, and proposes the next alarm or
-    /// compaction that is due. Runs at each tick.
-    pub(super) fn tend_space(&mut self, outbox: &mut Outbox) {
-        let level = self.strictest_disk();
+    /// compaction that is due.
+    pub(crate) fn tick(
+        &mut self,
+        context: &mut Context,
+        checkpoints: &mut Checkpoints,
+        outbox: &mut Outbox,
+    ) {
+        let level = self.strictest_disk(context);
         if level >= DiskLevel::Full {
             let is_refused = |write: &Proposal| is_refused_at(level, write.kind(), write.request());
-            for request in self.context.proposals.take_refused(is_refused) {
-                self.context.reply(outbox, request, Reply::Alarmed(AlarmKind::NoSpace));
+            for request in context.proposals.take_refused(is_refused) {
+                context.reply(outbox, request, Reply::Alarmed(AlarmKind::NoSpace));
             }
         }
-        self.leave_exhausted_disk();
-        self.note_alarmed_bytes();
+        self.leave_exhausted_disk(context);
+        self.note_alarmed_bytes(context);
         let is_exhausted = level == DiskLevel::Exhausted;
-        let compaction = self.due_compaction().filter(|_| !is_exhausted);
+        let compaction = self.due_compaction(context).filter(|_| !is_exhausted);
         // During a replay the store's size and the alarms are those of the past.
-        let is_current = self.has_quorum() && !self.checkpoints.receiving.is_needed(&self.context);
-        if self.context.has_own_proposal || !is_current {
+        let is_current = context.has_quorum() && !checkpoints.receiving.is_needed(context);
+        if context.has_own_proposal || !is_current {
             return;
         }
-        let has_alarms = self.context.state.feature_level() >= FeatureLevel::ALARMS;
-        let change = has_alarms.then(|| self.next_alarm_change()).flatten();
-        if let Some(proposal) = change.map(|change| self.proposal_of(&change)).or(compaction) {
-            self.context.propose_own(proposal);
+        let has_alarms = context.state.feature_level() >= FeatureLevel::ALARMS;
+        let change = has_alarms.then(|| self.next_alarm_change(context, checkpoints)).flatten();
+        if let Some(proposal) = change.map(|change| proposal_of(context, &change)).or(compaction) {
+            context.propose_own(proposal);
         }
     }
 
-    fn note_alarmed_bytes(&mut self) {
+    fn note_alarmed_bytes(&mut self, context: &Context) {
         let (own, bytes) =
-            (self.alarms().get(self.context.id, AlarmKind::NoSpace), self.charged_bytes());
+            (context.alarms().get(context.id, AlarmKind::NoSpace), self.charged_bytes(context));
         // An alarm in a replayed log is one of the past.
-        let is_active = own.is_some_and(|it| it.cause == AlarmCause::Quota) && self.has_quorum();
-        self.space.alarmed_bytes =
-            if is_active { bytes } else { bytes.min(self.space.alarmed_bytes) };
+        let is_active = own.is_some_and(|it| it.cause == AlarmCause::Quota) && context.has_quorum();
+        self.alarmed_bytes = if is_active { bytes } else { bytes.min(self.alarmed_bytes) };
     }
 
-    pub(super) fn proposal_of(&self, change: &AlarmChange) -> Proposal {
-        Proposal::of_member(self.context.state.feature_level(), RequestKind::AlarmChange, change)
-    }
-
-    pub(super) fn charged_bytes(&self) -> u64 {
-        self.context.state.charged_bytes(self.space.limits.tombstone_bytes_max)
+    pub(super) fn charged_bytes(&self, context: &Context) -> u64 {
+        context.state.charged_bytes(self.limits.tombstone_bytes_max)
     }
 
     /// Transfers leadership to a voter with disk space, because this member could append neither
     /// deletes nor the revocations of expired leases. Waits for the others' alarms first, because
     /// elections would use up the last space of a cluster whose disks are all full.
-    fn leave_exhausted_disk(&mut self) {
-        if self.space.disk.level() < DiskLevel::Exhausted || !self.leads() {
-            self.space.transfer_at = None;
+    fn leave_exhausted_disk(&mut self, context: &mut Context) {
+        if self.disk.level() < DiskLevel::Exhausted || !context.is_established_leader() {
+            self.transfer_at = None;
             return;
         }
         let has_space = |id: &NodeId| {
-            *id != self.context.id
-                && self.context.node.keeps_up(*id)
-                && self
+            *id != context.id
+                && context.node.keeps_up(*id)
+                && context
                     .alarms()
                     .get(*id, AlarmKind::NoSpace)
                     .is_none_or(|alarm| alarm.cause != AlarmCause::Disk)
         };
-        let successor = self.context.node.membership().voters().find(has_space);
-        let due = *self.space.transfer_at.get_or_insert(self.context.after_elections(1));
-        if let Some(to) = successor.filter(|_| due <= self.context.now) {
-            self.space.transfer_at = Some(self.context.after_elections(RECHECK_ELECTIONS));
-            let _ = self.context.node.transfer(Some(to));
+        let successor = context.node.membership().voters().find(has_space);
+        let due = *self.transfer_at.get_or_insert(context.after_elections(1));
+        if let Some(to) = successor.filter(|_| due <= context.now) {
+            self.transfer_at = Some(context.after_elections(RECHECK_ELECTIONS));
+            let _ = context.node.transfer(Some(to));
         }
-    }
-
-    pub(super) fn alarms(&self) -> &Alarms {
-        &self.context.state.cluster().alarms
-    }
-
-    fn leads(&self) -> bool {
-        self.context.leads(self.context.state.applied().term)
     }
 
     /// Returns the level of this member's disk, and at least `Full` if another member's is. Refused
     /// writes would still fill that member's log.
-    pub(super) fn strictest_disk(&self) -> DiskLevel {
-        let is_any_full = self.alarms().iter().any(|alarm| alarm.cause == AlarmCause::Disk);
-        self.space.disk.level().max(if is_any_full { DiskLevel::Full } else { DiskLevel::Ample })
+    pub(super) fn strictest_disk(&self, context: &Context) -> DiskLevel {
+        let is_any_full = context.alarms().iter().any(|alarm| alarm.cause == AlarmCause::Disk);
+        self.disk.level().max(if is_any_full { DiskLevel::Full } else { DiskLevel::Ample })
     }
 
-    fn due_compaction(&mut self) -> Option<Proposal> {
-        let (state, quota, bytes) = (&self.context.state, self.quota(), self.charged_bytes());
-        let has_grown = self.space.compaction.has_grown(bytes, quota.bytes().saturating_sub(bytes));
+    fn due_compaction(&mut self, context: &Context) -> Option<Proposal> {
+        let (state, quota, bytes) =
+            (&context.state, self.quota(context), self.charged_bytes(context));
+        let has_grown = self.compaction.has_grown(bytes, quota.bytes().saturating_sub(bytes));
         let is_short = has_grown && quota.is_half_used(bytes)
-            || self.space.disk.level() > DiskLevel::Ample
-            || self.alarms().restrict(AlarmKind::NoSpace);
-        let now = Duration::from_micros(self.space.tick.as_micros() as u64 * self.context.now);
-        let revision = self.space.compaction.target(now, state.revision().0, is_short);
+            || self.disk.level() > DiskLevel::Ample
+            || context.alarms().restrict(AlarmKind::NoSpace);
+        let now = Duration::from_micros(self.tick.as_micros() as u64 * context.now);
+        let revision = self.compaction.target(now, state.revision().0, is_short);
         // Revision 1 has no history before it.
         let is_due =
-            revision > state.compacted().max(1) && !self.alarms().restrict(AlarmKind::Corrupt);
+            revision > state.compacted().max(1) && !context.alarms().restrict(AlarmKind::Corrupt);
         let request = CompactionRequest { revision, physical: false };
-        (is_due && self.leads() && state.cluster().following.is_primary())
+        (is_due && context.is_established_leader() && state.cluster().following.is_primary())
             .then(|| Proposal::of_member(state.feature_level(), RequestKind::Compact, &request))
     }
 
-    fn next_alarm_change(&mut self) -> Option<AlarmChange> {
-        if !self.leads() || self.space.disk.level() == DiskLevel::Exhausted {
-            self.space.lagging.clear();
-            return self.own_space_change();
+    fn next_alarm_change(
+        &mut self,
+        context: &Context,
+        checkpoints: &mut Checkpoints,
+    ) -> Option<AlarmChange> {
+        if !context.is_established_leader() || self.disk.level() == DiskLevel::Exhausted {
+            self.lagging.clear();
+            return self.own_space_change(context);
         }
-        self.own_space_change()
-            .or_else(|| self.abandoned_alarm())
-            .or_else(|| self.corruption_change())
+        self.own_space_change(context)
+            .or_else(|| self.abandoned_alarm(context))
+            .or_else(|| self.corruption_change(context, checkpoints))
     }
 
-    fn own_space_change(&self) -> Option<AlarmChange> {
-        let (disk, quota, id) = (&self.space.disk, self.quota(), self.context.id);
-        let store_bytes = self.charged_bytes();
+    fn own_space_change(&self, context: &Context) -> Option<AlarmChange> {
+        let (disk, quota, id) = (&self.disk, self.quota(context), context.id);
+        let store_bytes = self.charged_bytes(context);
         let is_disk_full = disk.level() >= DiskLevel::Full;
-        match self.alarms().get(id, AlarmKind::NoSpace) {
+        match context.alarms().get(id, AlarmKind::NoSpace) {
             Some(alarm) if alarm.cause.is_manual() => None,
-            alarm if !self.membership().is_voter(id) => alarm.map(Alarm::clearing),
+            alarm if !context.node.membership().is_voter(id) => alarm.map(Alarm::clearing),
             Some(alarm) if is_disk_full && alarm.cause == AlarmCause::Disk => None,
             _ if is_disk_full => Some(Alarm::new(id, AlarmCause::Disk).raising()),
             Some(alarm) => {
                 let has_disk_space = alarm.cause != AlarmCause::Disk || disk.has_recovered();
                 (has_disk_space && quota.clears(alarm, store_bytes)).then(|| alarm.clearing())
             }
-            None if store_bytes <= self.space.alarmed_bytes => None,
+            None if store_bytes <= self.alarmed_bytes => None,
             None => (!quota.allows(store_bytes, 0)).then(|| quota.alarm(id, store_bytes).raising()),
         }
     }
 
     /// Clears the NOSPACE alarm of a member that is down or stuck. It could not do so itself, and
     /// further writes take none of its space.
-    fn abandoned_alarm(&mut self) -> Option<AlarmChange> {
-        let (context, lagging) = (&self.context, &mut self.space.lagging);
+    fn abandoned_alarm(&mut self, context: &Context) -> Option<AlarmChange> {
+        let lagging = &mut self.lagging;
         let is_abandoned = |alarm: &Alarm| {
             matches!(alarm.cause, AlarmCause::Quota | AlarmCause::Disk)
                 && alarm.member != context.id
                 && !context.node.keeps_up(alarm.member)
         };
-        let abandoned: Vec<Alarm> =
-            context.state.cluster().alarms.iter().filter(is_abandoned).collect();
+        let abandoned: Vec<Alarm> = context.alarms().iter().filter(is_abandoned).collect();
         lagging.retain(|member, _| abandoned.iter().any(|alarm| alarm.member == *member));
         let mut deadline = |member| *lagging.entry(member).or_insert(context.after_elections(1));
         abandoned
@@ -301,18 +300,21 @@ impl Replica {
     }
 
     /// Makes the CORRUPT alarms follow the newest digests.
-    fn corruption_change(&mut self) -> Option<AlarmChange> {
-        let context = &mut self.context;
-        let alarms = &context.state.cluster().alarms;
+    fn corruption_change(
+        &mut self,
+        context: &Context,
+        checkpoints: &mut Checkpoints,
+    ) -> Option<AlarmChange> {
+        let alarms = context.alarms();
         let needs_recheck = |alarm: Alarm| {
             matches!(alarm.cause, AlarmCause::Disagreement | AlarmCause::Outvoted)
                 && context.node.keeps_up(alarm.member)
         };
         if alarms.iter().any(needs_recheck) {
-            self.checkpoints.request_after(RECHECK_ELECTIONS, context);
+            checkpoints.request_after(RECHECK_ELECTIONS, context);
         }
-        for (member, checkpoint, agreement) in self.checkpoints.agreements(context) {
-            if self.space.judged.get(&member) >= Some(&checkpoint) {
+        for (member, checkpoint, agreement) in checkpoints.agreements(context) {
+            if self.judged.get(&member) >= Some(&checkpoint) {
                 continue;
             }
             let active = alarms.get(member, AlarmKind::Corrupt);
@@ -327,8 +329,12 @@ impl Replica {
                     .map(|cause| Alarm::new(member, cause).raising())
                     .or(active.map(Alarm::clearing));
             }
-            self.space.judged.insert(member, checkpoint);
+            self.judged.insert(member, checkpoint);
         }
         None
     }
+}
+
+pub(super) fn proposal_of(context: &Context, change: &AlarmChange) -> Proposal {
+    Proposal::of_member(context.state.feature_level(), RequestKind::AlarmChange, change)
 }

@@ -1,0 +1,88 @@
+//! A member's watch over whether its log still belongs to its cluster.
+//!
+//! Two histories can part after a handshake has passed. A leader's appends reveal that only to its
+//! own members, and a restored cluster does not know those that joined after the copy was made. So
+//! members also send their standing to every connected peer after each change of leader or connections.
+
+use crate::context::Context;
+use crate::outbox::Outbox;
+use crate::peer::log_identities::LogIdentities;
+use crate::peer::message::PeerMessage;
+use crate::peer::standing::{Mismatch, Standing};
+use crate::read_state::Exclusion;
+use crate::state::feature_level::FeatureLevel;
+use raft::{Mark, NodeId};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The identity of a member's history, and the peers that were sent it.
+#[derive(Debug, Default)]
+pub(crate) struct Histories {
+    pub(crate) logs: Arc<LogIdentities>,
+    pub(crate) exclusion: Option<Exclusion>,
+    /// The peers that were connected at the last tick.
+    pub(crate) connected: Arc<[NodeId]>,
+    /// Whether this member had a quorum at the last tick.
+    had_quorum: bool,
+    /// The newest mark in the last standing that was sent on each peer's current stream.
+    announced: BTreeMap<NodeId, Mark>,
+}
+
+impl Histories {
+    /// Notes a new stream, whose handshake may already be outdated.
+    pub(crate) fn on_connected(&mut self, peer: NodeId) {
+        self.announced.remove(&peer);
+    }
+
+    /// Updates the identities of the logs, and has them published if they changed.
+    pub(crate) fn note_logs(&mut self, context: &mut Context) {
+        let Some(logs) = self.logs.updated(&context.node) else {
+            return;
+        };
+        let admitted = logs.admitted.get(&context.id);
+        if admitted.is_some_and(|admitted| !logs.own.continues(*admitted)) {
+            self.exclude(context, Exclusion::Stale);
+        }
+        self.logs = Arc::new(logs);
+        context.has_news = true;
+    }
+
+    /// Returns the peers that must now be sent this member's standing: those that lack its newest
+    /// mark, if it has a quorum.
+    pub(crate) fn tick(&mut self, context: &mut Context) -> Vec<NodeId> {
+        // Only time, or the first message after a silence, changes this without changing the status.
+        let has_quorum = context.has_quorum();
+        context.has_news |= std::mem::replace(&mut self.had_quorum, has_quorum) != has_quorum;
+        let connected = || context.supported_levels.supporting(FeatureLevel::FIRST);
+        if !connected().eq(self.connected.iter().copied()) {
+            (self.connected, context.has_news) = (connected().collect(), true);
+            self.announced.clear();
+        }
+        let newest = self.logs.lineage.at(context.status().commit);
+        let Some(mark) = newest.filter(|_| has_quorum) else { return Vec::new() };
+        let peers = context.supported_levels.supporting(FeatureLevel::STANDINGS);
+        peers.filter(|peer| self.announced.insert(*peer, mark) != Some(mark)).collect()
+    }
+
+    /// Applies the rule of the handshake to a peer's newer standing, and responds with this member's
+    /// `own` if the peer is the one that must stop.
+    pub(crate) fn on_standing(
+        &mut self,
+        context: &mut Context,
+        from: NodeId,
+        (own, theirs): (Standing, &Standing),
+        outbox: &mut Outbox,
+    ) {
+        if let Err(Mismatch::Stop(exclusion)) = own.check(theirs) {
+            self.exclude(context, exclusion);
+        } else if let Err(Mismatch::Stop(_)) = theirs.check(&own) {
+            outbox.peers.push((from, PeerMessage::Standing(Box::new(own))));
+        }
+    }
+
+    /// Makes the next published state tell the driver to stop.
+    pub(crate) fn exclude(&mut self, context: &mut Context, exclusion: Exclusion) {
+        self.exclusion.get_or_insert(exclusion);
+        context.has_news = true;
+    }
+}
