@@ -1,5 +1,8 @@
 //! Rules that hold of a member after every round, in release builds too. The crate `raft` checks those of
 //! consensus.
+//!
+//! This file has the rules about the member as a whole. Each part has its own in `assert_invariants`.
+//! No input may be able to break a rule, and a check allocates nothing and is O(members) at most.
 
 use raft::Index;
 use store::Revision;

@@ -298,6 +298,11 @@ impl Replica {
         self.context.proposals.assert_invariants(self.context.state.applied().term);
         self.forwards.assert_invariants();
         self.committed.assert_invariants();
+        self.checkpoints.assert_invariants(&self.context);
+        self.member_changes.assert_invariants(&self.context);
+        self.histories.assert_invariants(&self.context);
+        self.health.assert_invariants(&self.context);
+        self.space.assert_invariants(&self.context);
         let following = &self.context.state.cluster().following;
         let now = Facts {
             handed_out: self.context.node.status().applied,

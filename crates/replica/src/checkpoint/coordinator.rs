@@ -559,6 +559,21 @@ impl Checkpoints {
     fn note_checkpoint(&mut self, context: &Context, index: Index) {
         self.retention.note_checkpoint(index, self.bytes, context.limits.checkpoint_bytes);
     }
+
+    /// Checks the rules that hold after [`Checkpoints::dispatch`].
+    pub(crate) fn assert_invariants(&self, context: &Context) {
+        let raft::Status { applied, durable, .. } = context.status();
+        self.writing.assert_invariants(applied, durable);
+        self.repair.assert_invariants();
+        self.reclaiming.assert_invariants();
+        self.retention.assert_invariants();
+        let newest = self.retention.newest().unwrap_or_default();
+        assert!(newest <= applied, "a checkpoint holds only applied entries");
+        assert!(
+            self.pending_cut.is_none_or(|(index, _)| index <= newest),
+            "the log is cut only up to a checkpoint"
+        );
+    }
 }
 
 /// Removes the log up to this entry, in memory and on disk, if all members can receive checkpoints.

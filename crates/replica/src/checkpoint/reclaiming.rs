@@ -124,4 +124,8 @@ impl Reclaiming {
         }
         requests
     }
+
+    pub(super) fn assert_invariants(&self) {
+        assert!(!(self.is_waiting && self.is_running()), "attempts to free space never overlap");
+    }
 }

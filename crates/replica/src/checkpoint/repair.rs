@@ -130,4 +130,15 @@ impl Repair {
         self.files.retain(|file, _| !self.attempted.contains(file));
         self.files.values().next().cloned()
     }
+
+    pub(super) fn assert_invariants(&self) {
+        assert!(
+            !matches!(self.stage, Stage::Reported { .. }),
+            "a repair ends the segment in the round of its report"
+        );
+        assert!(
+            !(self.suspects_log && matches!(self.stage, Stage::Idle)),
+            "a suspected log is being repaired"
+        );
+    }
 }

@@ -103,6 +103,13 @@ impl Retention {
         let archive = self.archived.map(|it| it.max(self.recent[0].min(self.backlog[0].0)));
         peers.chain(archive).fold(own, Index::min)
     }
+
+    pub(super) fn assert_invariants(&self) {
+        assert!(
+            self.recent.is_empty() == self.backlog.is_empty(),
+            "the archive's backlog has a checkpoint if the member has one"
+        );
+    }
 }
 
 #[cfg(test)]

@@ -74,4 +74,14 @@ impl Writing {
     pub(super) fn end(&mut self) {
         self.thread = Thread::Idle;
     }
+
+    pub(super) fn assert_invariants(&self, applied: Index, durable: Index) {
+        let indexes = || self.queue.iter().map(|state| state.at().index);
+        assert!(self.queue.len() <= QUEUED_MAX, "the queue of frozen states is bounded");
+        assert!(indexes().chain([applied]).is_sorted(), "states are queued as they are applied");
+        assert!(
+            !self.is_idle() || indexes().all(|index| index > durable),
+            "a queued state waits only for the checkpoint thread or the log"
+        );
+    }
 }

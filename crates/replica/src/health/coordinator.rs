@@ -383,6 +383,22 @@ impl Health {
         now - self.committing.1 > self.times.timeout
             || !context.node.membership().is_quorum(acknowledges)
     }
+
+    pub(crate) fn assert_invariants(&self, context: &Context) {
+        assert!(self.send_at >= context.now, "vitals are sent at each interval");
+        assert!(
+            self.peers.values().all(|(at, _)| context.now - at <= self.times.timeout),
+            "a peer's vitals expire after the timeout"
+        );
+        assert!(
+            self.is_stopping == (self.seen.own.ailment == Some(Ailment::Stopping)),
+            "a member reports that it is stopping exactly if it is"
+        );
+        assert!(
+            !self.pacing.holds_writes() || self.pacing.is_active(),
+            "writes are held only for a member that is behind"
+        );
+    }
 }
 
 /// Iterates over the connected peers whose release sends no vitals.

@@ -261,6 +261,18 @@ impl MemberChanges {
         voters.retain(|id| context.node.membership().is_voter(*id) || keeps_up(*id));
         require(!loses_voter || would_work(&voters), MemberRefusal::NoQuorum)
     }
+
+    pub(crate) fn assert_invariants(&self, context: &Context) {
+        assert!(
+            *self.counted == *context.node.membership_at(context.state.applied().index),
+            "the published membership is that of the last applied entry"
+        );
+        assert!(
+            self.requests.first().is_none_or(|oldest| oldest.deadline >= context.now),
+            "a change of members is answered by its deadline"
+        );
+        self.readiness.assert_invariants(context);
+    }
 }
 
 fn is_majority(voters: &BTreeSet<NodeId>, holds: impl Fn(NodeId) -> bool) -> bool {

@@ -109,6 +109,14 @@ impl ReadinessChecks {
     fn is_drained(&self, context: &Context) -> bool {
         context.now >= self.busy_at + context.limits.heartbeat_ticks
     }
+
+    pub(super) fn assert_invariants(&self, context: &Context) {
+        let due_max = context.now + context.limits.heartbeat_ticks;
+        assert!(
+            self.peers.values().all(|(due, _)| *due <= due_max),
+            "a peer's readiness is requested at each heartbeat"
+        );
+    }
 }
 
 /// Returns whether a member is healthy, and reaches all healthy members that vote or are about to.

@@ -85,4 +85,16 @@ impl Histories {
         self.exclusion.get_or_insert(exclusion);
         context.has_news = true;
     }
+
+    pub(crate) fn assert_invariants(&self, context: &Context) {
+        let admitted = self.logs.admitted.get(&context.id);
+        assert!(
+            self.exclusion.is_some() || admitted.is_none_or(|it| self.logs.own.continues(*it)),
+            "a member whose log was replaced is excluded"
+        );
+        assert!(
+            self.announced.len() <= self.connected.len(),
+            "a standing counts as sent only while its peer is connected"
+        );
+    }
 }

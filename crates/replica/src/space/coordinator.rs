@@ -333,6 +333,14 @@ impl Space {
         }
         None
     }
+
+    pub(crate) fn assert_invariants(&self, context: &Context) {
+        self.disk.assert_invariants();
+        assert!(
+            !self.lagging.contains_key(&context.id),
+            "a leader never clears its own alarm as abandoned"
+        );
+    }
 }
 
 pub(super) fn proposal_of(context: &Context, change: &AlarmChange) -> Proposal {

@@ -113,6 +113,17 @@ impl DiskPressure {
     pub(crate) fn worthwhile_bytes(&self) -> u64 {
         (self.margin / 4).max(self.reserve_bytes / 16)
     }
+
+    pub(super) fn assert_invariants(&self) {
+        assert!(
+            self.level >= DiskLevel::Short || self.margin >= self.reserve_bytes / 2,
+            "a disk that admits all writes has half its reserve as a margin"
+        );
+        assert!(
+            self.level != DiskLevel::Short || self.full_at.is_some(),
+            "writes wait for a short disk only until a deadline"
+        );
+    }
 }
 
 #[cfg(test)]
