@@ -65,6 +65,7 @@ mod invariants;
 mod leases;
 mod lineage;
 mod members;
+mod memory_member;
 mod outbox;
 mod peer;
 mod read_state;
@@ -112,6 +113,7 @@ pub use input::Input;
 pub use leases::{
     LeaseAge, LeaseAges, LeaseAgesRequest, Relay, Remembers, Renew, RenewalId, Renewed,
 };
+pub use memory_member::MemoryMember;
 pub use outbox::Outbox;
 pub use peer::frames::{
     FrameDecoder, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Received, WRITE_BYTES_MAX, encode_batch,

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 use wal::{Identity, Lockable, MemoryDisk};
 use wire::log::{AuthChange, auth_change::Action};
 
-pub const TICK: Duration = Duration::from_millis(100);
+pub const TICK: Duration = MemoryMember::TICK;
 pub const SCHEDULE: Schedule = Schedule {
     interval: Duration::from_secs(1),
     retention: None,
@@ -60,7 +60,7 @@ pub struct Node {
     pub bucket: Arc<Bucket>,
     pub disk: MemoryDisk,
     files: BackupSource<MemoryDisk>,
-    process: RefCell<Process>,
+    process: RefCell<MemoryMember>,
     pub status: RefCell<UploadStatus>,
     /// The states with each revision, which differ in compactions and leases, and the revision at each second.
     pub states: RefCell<BTreeMap<Revision, Vec<Fingerprint>>>,
@@ -73,13 +73,6 @@ pub struct Node {
     requests: Cell<u64>,
     /// The last read that a quorum has confirmed.
     confirmed: Cell<u64>,
-}
-
-struct Process {
-    replica: Replica,
-    writer: DiskWriter<MemoryDisk>,
-    reader: DiskReader<MemoryDisk>,
-    checkpoints: CheckpointFiles<MemoryDisk>,
 }
 
 impl Node {
@@ -109,12 +102,9 @@ impl Node {
     /// Starts a member of a cluster of this size.
     pub fn of_cluster(id: u64, size: u64, disk: MemoryDisk, bucket: Arc<Bucket>) -> Node {
         let (draw, identity) = (1 + below(u64::MAX - 1), Identity { member: id, ..IDENTITY });
-        let Started { storage, checkpoints, restored, .. } =
-            Storage::start(disk.clone(), identity, options(), draw).unwrap();
-        let (files, reader) = (BackupSource::new(&storage), DiskReader::new(&storage));
-        let (replica, writer) =
-            (Replica::new(config(id, size, draw), restored), DiskWriter::new(storage));
-        let process = RefCell::new(Process { replica, writer, reader, checkpoints });
+        let started = Storage::start(disk.clone(), identity, options(), draw).unwrap();
+        let files = BackupSource::new(&started.storage);
+        let process = RefCell::new(MemoryMember::new(config(id, size, draw), started));
         let (status, states, seconds, skew, sent, keys, base_request, requests, confirmed) =
             Default::default();
         Node {
@@ -294,27 +284,11 @@ impl Node {
     }
 
     pub fn handle(&self, input: Input) {
-        let Process { replica, writer, reader, checkpoints } = &mut *self.process.borrow_mut();
+        let mut process = self.process.borrow_mut();
         let (mut inputs, mut outbox) = (vec![input], Outbox::default());
         while !inputs.is_empty() || outbox.more {
-            replica.handle(inputs.drain(..), &mut outbox);
-            outbox.persists.drain(..).for_each(|persist| writer.push(persist));
-            outbox.release.take().into_iter().for_each(|release| writer.release(release));
-            while writer.begin() {
-                let Some(done) = writer.finish().unwrap() else { continue };
-                outbox
-                    .peers
-                    .extend(done.then_send.into_iter().map(|it| (it.to, PeerMessage::Raft(it))));
-                inputs.push(Input::Persisted(done.ticket));
-            }
-            for (peer, chunk) in outbox.chunks.drain(..) {
-                inputs.extend(reader.read_chunk(peer, chunk));
-            }
-            for work in outbox.checkpoints.drain(..) {
-                let event = checkpoints.carry_out(work, &mut |_| Ok(false)).unwrap();
-                inputs.extend(event.map(Input::Checkpoints));
-            }
-            inputs.extend(outbox.fetches.drain(..).flat_map(|fetch| reader.fetch(fetch).unwrap()));
+            process.round(inputs, &mut outbox);
+            inputs = process.do_disk_work(&mut outbox).unwrap();
         }
         self.sent.borrow_mut().extend(outbox.peers);
         for (request, _) in outbox.replies.iter().filter(|(_, reply)| *reply == Reply::Readable) {
@@ -404,30 +378,13 @@ fn members(size: u64) -> Vec<Member> {
 }
 
 fn config(id: u64, size: u64, draw: u64) -> Config {
-    let raft = raft::Config {
-        id: NodeId(id),
-        election_ticks: 6,
-        heartbeat_ticks: 2,
-        seed: draw,
-        pre_vote: true,
-        check_quorum: true,
-        append_bytes_max: 1 << 16,
-        inflight_bytes_max: 1 << 20,
-        tail_bytes_max: 1 << 16,
-    };
+    let base = MemoryMember::config(NodeId(id), members(size), draw);
     Config {
-        raft,
-        boot_id: draw,
-        members: members(size),
+        raft: raft::Config { append_bytes_max: 1 << 16, tail_bytes_max: 1 << 16, ..base.raft },
         known_members: Members::first(members(size)),
-        tick: TICK,
-        request_ticks_max: 20,
         admitted_bytes_max: 1 << 20,
-        budget: RoundBudget::default(),
-        cost_limits: store::CostLimits::default(),
         checkpoint_bytes: 30_000,
         space: SpaceLimits { is_archived: true, ..SpaceLimits::default() },
-        leader_priority: 0,
-        feature_level: FeatureLevel::LATEST,
+        ..base
     }
 }

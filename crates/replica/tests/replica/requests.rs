@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use raft::{Body, Entry, EntryKind, HardState, Index, Persist, Position, Term, Ticket};
-use replica::{Input, PeerMessage, Proposal, Reply, RequestId, RequestKind};
+use replica::{
+    Input, MemoryMember, PeerMessage, Persisted, Proposal, Reply, RequestId, RequestKind,
+};
 use std::time::Duration;
 use wire::log::MemberAttributes;
 
@@ -780,6 +782,16 @@ fn persist(ticket: u64, entries: &[(u64, u64)], vote: u64) -> Persist {
     }
 }
 
+/// Writes these as one batch.
+fn write(
+    member: &mut MemoryMember,
+    persists: impl IntoIterator<Item = raft::Persist>,
+) -> std::io::Result<Persisted> {
+    persists.into_iter().for_each(|persist| member.writer.push(persist));
+    assert!(member.writer.begin());
+    Ok(member.writer.finish()?.expect("there are writes"))
+}
+
 #[test]
 fn writes_that_are_queued_together_replace_each_other_in_order() {
     let mut cluster = Cluster::new(1, 30);
@@ -791,7 +803,7 @@ fn writes_that_are_queued_together_replace_each_other_in_order() {
         persist(3, &[(2, 3)], 3),
         persist(4, &[(3, 3)], 2),
     ];
-    assert_eq!(life.write(queued).unwrap().ticket, Ticket(4));
+    assert_eq!(write(life, queued).unwrap().ticket, Ticket(4));
     assert!(life.writer.storage().syncs() - before <= 5, "one batch, and META's four copies");
     let fetch = raft::Fetch {
         purpose: raft::FetchFor::Apply,
@@ -809,8 +821,8 @@ fn writes_that_are_queued_together_replace_each_other_in_order() {
 fn term_vote_and_log_are_restored_after_a_loss_of_power() {
     let mut cluster = Cluster::new(1, 31);
     let life = cluster.slots.get_mut(&id(1)).unwrap().life.as_mut().unwrap();
-    life.write([persist(1, &[(1, 1), (2, 1)], 1)]).unwrap();
-    life.write([persist(2, &[], 3)]).unwrap();
+    write(life, [persist(1, &[(1, 1), (2, 1)], 1)]).unwrap();
+    write(life, [persist(2, &[], 3)]).unwrap();
     cluster.crash(id(1), || false);
     let disk = cluster.slots[&id(1)].disk.clone();
     let identity = wal::Identity { cluster: crate::cluster::CLUSTER, member: 1 };

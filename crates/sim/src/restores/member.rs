@@ -4,14 +4,10 @@ use crate::node::machine::identity;
 use hash64::Hasher;
 use raft::NodeId;
 use replica::{
-    CheckpointFiles, Config, DiskReader, DiskWriter, Exclusion, FeatureLevel, Input, Member,
-    Members, Outbox, PeerMessage, ReadState, Replica, Started, Storage, StorageError,
+    Config, Exclusion, Input, Member, Members, MemoryMember, Outbox, Storage, StorageError,
 };
-use std::time::Duration;
 use store::Range;
 use wal::MemoryDisk;
-
-const TICK: Duration = Duration::from_millis(100);
 
 /// A data directory, and the process that runs on it.
 #[derive(Default)]
@@ -22,17 +18,7 @@ pub(super) struct Machine {
     /// The marker file `EXCLUDED.*`.
     pub(super) excluded: Option<Exclusion>,
     pub(super) copies: Vec<(MemoryDisk, Members)>,
-    pub(super) process: Option<Process>,
-}
-
-/// A running member.
-pub(super) struct Process {
-    replica: Replica,
-    writer: DiskWriter<MemoryDisk>,
-    reader: DiskReader<MemoryDisk>,
-    checkpoints: CheckpointFiles<MemoryDisk>,
-    pub(super) published: ReadState,
-    time: Duration,
+    pub(super) process: Option<MemoryMember>,
 }
 
 impl Machine {
@@ -55,110 +41,39 @@ impl Machine {
 
     /// Starts the member, unless its own log shows that it is a stale copy.
     pub(super) fn start(&mut self, id: NodeId, founders: Vec<Member>, draw: u64) {
-        let Started { storage, checkpoints, restored, .. } =
-            match Storage::start(self.disk.clone(), identity(id), options(), draw) {
-                Err(StorageError::OlderCopy { .. }) => return,
-                started => started.unwrap_or_else(|error| panic!("n{id} does not start: {error}")),
-            };
-        let replica = Replica::new(config(id, founders, self.members.clone(), draw), restored);
-        self.process = Some(Process {
-            published: replica.read_state(),
-            replica,
-            reader: DiskReader::new(&storage),
-            writer: DiskWriter::new(storage),
-            checkpoints,
-            time: Duration::ZERO,
-        });
+        let started = match Storage::start(self.disk.clone(), identity(id), options(), draw) {
+            Err(StorageError::OlderCopy { .. }) => return,
+            started => started.unwrap_or_else(|error| panic!("n{id} does not start: {error}")),
+        };
+        let known_members = self.members.clone();
+        let config = Config { known_members, ..MemoryMember::config(id, founders, draw) };
+        self.process = Some(MemoryMember::new(config, started));
     }
 }
 
-impl Process {
-    /// Handles inputs and the disk work that follows from them, and returns the other effects.
-    pub(super) fn handle(&mut self, mut inputs: Vec<Input>) -> Outbox {
-        if matches!(inputs[..], [Input::Tick]) {
-            self.time += TICK;
-            self.replica.set_time(self.time);
-        }
-        let mut outbox = Outbox::default();
-        while !inputs.is_empty() && self.published.exclusion.is_none() {
-            self.replica.handle(inputs, &mut outbox);
-            if let Some(published) = outbox.published.take() {
-                self.published = published;
-            }
-            inputs = self.do_disk_work(&mut outbox);
-        }
-        outbox
+/// Handles an input and the disk work that follows from it, and returns the other effects.
+pub(super) fn handle(process: &mut MemoryMember, input: Input) -> Outbox {
+    let (mut inputs, mut outbox) = (vec![input], Outbox::default());
+    while !inputs.is_empty() && process.published.exclusion.is_none() {
+        process.round(inputs, &mut outbox);
+        inputs = process.do_disk_work(&mut outbox).expect("the disk is sound");
     }
+    outbox
+}
 
-    fn do_disk_work(&mut self, outbox: &mut Outbox) -> Vec<Input> {
-        let mut inputs = Vec::new();
-        outbox.persists.drain(..).for_each(|persist| self.writer.push(persist));
-        outbox.release.take().into_iter().for_each(|release| self.writer.release(release));
-        while self.writer.begin() {
-            let Some(persisted) = self.writer.finish().expect("the disk is sound") else {
-                continue;
-            };
-            let promises = persisted.then_send.into_iter();
-            outbox.peers.extend(promises.map(|message| (message.to, PeerMessage::Raft(message))));
-            inputs.push(Input::Persisted(persisted.ticket));
-        }
-        for work in outbox.checkpoints.drain(..) {
-            let event = self.checkpoints.carry_out(work, &mut |_| Ok(false));
-            inputs.extend(event.expect("the disk is sound").map(Input::Checkpoints));
-        }
-        for (peer, chunk) in outbox.chunks.drain(..) {
-            inputs.extend(self.reader.read_chunk(peer, chunk));
-        }
-        outbox.fetches.drain(..).for_each(|fetch| self.reader.push(fetch));
-        while let Some(fetch) = self.reader.begin() {
-            inputs.extend(self.reader.fetch(fetch).expect("the disk is sound"));
-        }
-        inputs
-    }
-
-    /// Returns for each revision a hash of the keys that were written up to it. Each key is written
-    /// by one request only, so this identifies the history without relying on marks.
-    pub(super) fn history(&self) -> Vec<u64> {
-        let all = Range { key: "\0".into(), range_end: "\0".into(), ..Range::default() };
-        let mut kvs = self.published.view.range(&all).expect("nothing is compacted").kvs;
-        kvs.sort_by_key(|kv| kv.create_revision);
-        let extend = |hash: &mut u64, kv: &store::KeyValue| {
-            *hash = Hasher::new(*hash).bytes(&kv.key).finish();
-            Some(*hash)
-        };
-        kvs.iter().scan(0, extend).collect()
-    }
+/// Returns for each revision a hash of the keys that were written up to it. Each key is written
+/// by one request only, so this identifies the history without relying on marks.
+pub(super) fn history(process: &MemoryMember) -> Vec<u64> {
+    let all = Range { key: "\0".into(), range_end: "\0".into(), ..Range::default() };
+    let mut kvs = process.published.view.range(&all).expect("nothing is compacted").kvs;
+    kvs.sort_by_key(|kv| kv.create_revision);
+    let extend = |hash: &mut u64, kv: &store::KeyValue| {
+        *hash = Hasher::new(*hash).bytes(&kv.key).finish();
+        Some(*hash)
+    };
+    kvs.iter().scan(0, extend).collect()
 }
 
 pub(super) fn options() -> wal::Options {
     wal::Options { segment_bytes: 32 << 10, ..wal::Options::default() }
-}
-
-fn config(id: NodeId, members: Vec<Member>, known_members: Members, draw: u64) -> Config {
-    let raft = raft::Config {
-        id,
-        election_ticks: 6,
-        heartbeat_ticks: 2,
-        seed: draw,
-        pre_vote: true,
-        check_quorum: true,
-        append_bytes_max: 200,
-        inflight_bytes_max: 1 << 20,
-        tail_bytes_max: 600,
-    };
-    Config {
-        raft,
-        boot_id: draw,
-        members,
-        known_members,
-        tick: TICK,
-        request_ticks_max: 20,
-        admitted_bytes_max: 4096,
-        budget: replica::RoundBudget::default(),
-        cost_limits: store::CostLimits::default(),
-        checkpoint_bytes: 1000,
-        space: replica::SpaceLimits::default(),
-        leader_priority: 0,
-        feature_level: FeatureLevel::LATEST,
-    }
 }

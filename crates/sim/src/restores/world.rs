@@ -1,14 +1,14 @@
 //! The members of a restore scenario, their connections and clients, and the rules.
 
 use crate::node::machine::identity;
-use crate::restores::member::{Machine, Process, options};
+use crate::restores::member::{Machine, handle, history, options};
 use crate::rng::Rng;
 use crate::trace::Trace;
 use proto::etcdserverpb::PutRequest;
 use raft::{NodeId, Notice, Term};
 use replica::{
-    Exclusion, FeatureLevel, Input, Member, Mismatch, NoPeer, PeerMessage, Proposal, ReadState,
-    Reply, RequestId, RequestKind, Standing,
+    Exclusion, FeatureLevel, Input, Member, MemoryMember, Mismatch, NoPeer, PeerMessage, Proposal,
+    ReadState, Reply, RequestId, RequestKind, Standing,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use wal::Lockable as _;
@@ -206,7 +206,7 @@ impl<'a> World<'a> {
         let machine = self.machine(id);
         let Some(process) = &mut machine.process else { return };
         let before = process.published.view.revision();
-        let outbox = process.handle(vec![input]);
+        let outbox = handle(process, input);
         let (status, exclusion) = (process.published.status, process.published.exclusion);
         let has_changed = process.published.view.revision() != before;
         machine.members = process.published.known_members.clone();
@@ -232,7 +232,7 @@ impl<'a> World<'a> {
     /// Records the history of a leader or a member that replays its log; checks a follower's.
     fn check_history(&mut self, id: NodeId) {
         let Some(process) = self.process(id) else { return };
-        let (history, leader) = (process.history(), process.published.status.leader);
+        let (history, leader) = (history(process), process.published.status.leader);
         if leader.is_none_or(|leader| leader == id) {
             self.led.extend(history);
         } else if let Some(last) = history.last() {
@@ -313,7 +313,7 @@ impl<'a> World<'a> {
         self.machines.get_mut(&id).expect("messages go only to connected members")
     }
 
-    fn process(&self, id: NodeId) -> Option<&Process> {
+    fn process(&self, id: NodeId) -> Option<&MemoryMember> {
         self.machines.get(&id)?.process.as_ref()
     }
 
@@ -344,6 +344,6 @@ fn pair(one: NodeId, other: NodeId) -> Pair {
 }
 
 /// Returns whether one member's history is a prefix of the other's.
-fn agree(one: &Process, other: &Process) -> bool {
-    one.history().iter().zip(other.history()).all(|(one, other)| *one == other)
+fn agree(one: &MemoryMember, other: &MemoryMember) -> bool {
+    history(one).iter().zip(history(other)).all(|(one, other)| *one == other)
 }

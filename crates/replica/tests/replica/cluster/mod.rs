@@ -3,21 +3,19 @@
 
 use bytes::Bytes;
 use proto::etcdserverpb::{CompactionRequest, PutRequest};
-use raft::{Fetch, Index, NodeId, Persist, Status};
+use raft::{Index, NodeId, Status};
 use replica::{
-    CheckpointEvent, CheckpointFiles, CheckpointWork, Config, DiskReader, DiskWriter, Divergence,
-    FeatureLevel, Input, Member, Outbox, PeerMessage, Persisted, Proposal, ReadState, Replica,
-    Reply, RequestId, RequestKind, Started, Storage,
+    CheckpointEvent, CheckpointWork, Config, Divergence, FeatureLevel, Input, Member, MemoryMember,
+    Outbox, PeerMessage, Proposal, Reply, RequestId, RequestKind, Storage,
 };
 use std::collections::BTreeMap;
-use std::io;
 use std::time::Duration;
 use store::{KeyValue, Outcome, Range};
 use wal::MemoryDisk;
 
 pub const CLUSTER: u64 = 0xc1;
 /// Ten of them are a second of a lease.
-pub const TICK: Duration = Duration::from_millis(100);
+pub const TICK: Duration = MemoryMember::TICK;
 
 /// One message under way.
 #[derive(Clone, Debug)]
@@ -76,27 +74,8 @@ pub struct Answer {
 
 pub struct Slot {
     pub disk: MemoryDisk,
-    pub life: Option<Life>,
-}
-
-/// The parts of a member that a crash ends.
-pub struct Life {
-    pub replica: Replica,
-    pub writer: DiskWriter<MemoryDisk>,
-    pub reader: DiskReader<MemoryDisk>,
-    pub checkpoints: CheckpointFiles<MemoryDisk>,
-    pub published: ReadState,
-    /// The member's clock.
-    time: Duration,
-}
-
-impl Life {
-    /// Writes these as one batch.
-    pub fn write(&mut self, persists: impl IntoIterator<Item = Persist>) -> io::Result<Persisted> {
-        persists.into_iter().for_each(|persist| self.writer.push(persist));
-        assert!(self.writer.begin());
-        Ok(self.writer.finish()?.expect("there are writes"))
-    }
+    /// The parts of a member that a crash ends.
+    pub life: Option<MemoryMember>,
 }
 
 pub fn id(number: u64) -> NodeId {
@@ -148,17 +127,6 @@ impl Cluster {
 
     pub fn config(&mut self, member: NodeId) -> Config {
         self.lives += 1;
-        let raft = raft::Config {
-            id: member,
-            election_ticks: 10,
-            heartbeat_ticks: 2,
-            seed: self.seed ^ self.lives << 32,
-            pre_vote: true,
-            check_quorum: true,
-            append_bytes_max: 400,
-            inflight_bytes_max: 1 << 20,
-            tail_bytes_max: 600,
-        };
         let members = self.first.iter().map(|id| Member {
             id: *id,
             name: String::new(),
@@ -166,24 +134,17 @@ impl Cluster {
             client_urls: Vec::new(),
             is_learner: false,
         });
-        let members = members.collect();
-        let (boot_id, request_ticks_max, admitted_bytes_max) = (self.lives, 60, 4096);
-        let budget = replica::RoundBudget::default();
-        let feature_level = self.supported(member);
+        let base = MemoryMember::config(member, members.collect(), self.lives);
+        let seed = self.seed ^ self.lives << 32;
         Config {
-            raft,
-            boot_id,
-            members,
-            tick: TICK,
-            request_ticks_max,
-            admitted_bytes_max,
-            budget,
+            raft: raft::Config { election_ticks: 10, seed, append_bytes_max: 400, ..base.raft },
+            request_ticks_max: 60,
             cost_limits: self.cost_limits,
-            known_members: replica::Members::default(),
             checkpoint_bytes: self.checkpoint_bytes.get(&member).copied().unwrap_or(2000),
             space: self.space,
             leader_priority: self.priorities.get(&member).copied().unwrap_or(100),
-            feature_level,
+            feature_level: self.supported(member),
+            ..base
         }
     }
 
@@ -230,16 +191,12 @@ impl Cluster {
         if started.as_ref().is_err_and(replica::StorageError::can_be_repaired) {
             started = Storage::start_over(slot.disk.clone(), identity, options, draw);
         }
-        let Started { storage, checkpoints, restored, .. } = started.unwrap();
-        let mut replica = Replica::new(config, restored);
+        let life = slot.life.insert(MemoryMember::new(config, started.unwrap()));
         let mut outbox = Outbox::default();
-        replica.handle([], &mut outbox);
+        life.replica.handle([], &mut outbox);
         assert!(outbox.peers.is_empty() && outbox.persists.is_empty());
-        let published = outbox.published.expect("readers see something from the start");
-        let (reader, writer) = (DiskReader::new(&storage), DiskWriter::new(storage));
-        let time = Duration::ZERO;
-        slot.life = Some(Life { replica, writer, reader, checkpoints, published, time });
-        let fetched = self.fetch(member, outbox.fetches);
+        life.published = outbox.published.take().expect("readers see something from the start");
+        let fetched = life.do_background_work(&mut outbox).unwrap();
         self.round(member, fetched);
     }
 
@@ -250,7 +207,7 @@ impl Cluster {
         slot.disk.lose_power(|_| keeps());
     }
 
-    pub fn life(&self, member: NodeId) -> &Life {
+    pub fn life(&self, member: NodeId) -> &MemoryMember {
         self.slots[&member].life.as_ref().unwrap()
     }
 
@@ -271,30 +228,19 @@ impl Cluster {
     }
 
     /// One round at one member. ReadState first, then answers, as a driver must.
-    ///
-    /// Long because it stands in for each thread of a member.
     fn handle(&mut self, member: NodeId, inputs: Vec<Input>) -> Vec<Input> {
         // A member that was added need not be there yet.
         let life = self.slots.get_mut(&member).and_then(|slot| slot.life.as_mut());
         let Some(life) = life else { return Vec::new() };
         let mut outbox = Outbox::default();
-        for _ in inputs.iter().filter(|input| matches!(input, Input::Tick)) {
-            life.time += TICK;
-            life.replica.set_time(life.time);
-        }
-        life.replica.handle(inputs, &mut outbox);
-        outbox.persists.into_iter().for_each(|persist| life.writer.push(persist));
-        let mut events = Vec::new();
+        life.round(inputs, &mut outbox);
         if let Some(hung) = &mut self.hung {
             hung.append(&mut outbox.checkpoints);
         }
-        for work in outbox.checkpoints {
-            let event = match life.checkpoints.carry_out(work, &mut |_| Ok(false)) {
-                Err(error) if wal::is_full(&error) => Some(CheckpointEvent::Failed(error.kind())),
-                event => event.unwrap(),
-            };
-            let Some(mut event) = event else { continue };
-            match &mut event {
+        let mut results = life.do_background_work(&mut outbox).unwrap();
+        for result in &mut results {
+            let Input::Checkpoints(event) = result else { continue };
+            match event {
                 // As if its memory had changed by itself.
                 CheckpointEvent::Written(_, state) if self.faulty == Some(member) => {
                     state.digest ^= 1;
@@ -308,16 +254,7 @@ impl Cluster {
                 CheckpointEvent::Misfit(misfit) => self.misfits.push(*misfit),
                 _ => {}
             }
-            events.push(Input::Checkpoints(event));
         }
-        if let Some((entry, request)) = outbox.values {
-            events.push(Input::ValuesRead(entry, request.read().ok().map(Box::new)));
-        }
-        for (peer, chunk) in outbox.chunks {
-            events.extend(life.reader.read_chunk(peer, chunk));
-        }
-        outbox.release.into_iter().for_each(|release| life.writer.release(release));
-        outbox.published.into_iter().for_each(|published| life.published = published);
         let status = life.published.status;
         let revision = life.published.view.revision().0;
         assert_eq!(status, life.replica.status(), "readers see the latest status");
@@ -329,21 +266,16 @@ impl Cluster {
             let answer = Answer { at: member, reply };
             assert!(self.replies.insert(request, answer).is_none(), "{request:?} answered twice");
         }
-        for (to, message) in outbox.peers {
-            self.network.push(Envelope { from: member, to, message });
-        }
-        events.extend(self.fetch(member, outbox.fetches));
-        events
+        self.send(member, outbox.peers);
+        results
     }
 
-    fn fetch(&mut self, member: NodeId, fetches: Vec<Fetch>) -> Vec<Input> {
-        let reader = &mut self.slots.get_mut(&member).unwrap().life.as_mut().unwrap().reader;
-        fetches.into_iter().for_each(|fetch| reader.push(fetch));
-        let mut fetched = Vec::new();
-        while let Some(fetch) = reader.begin() {
-            fetched.extend(reader.fetch(fetch).unwrap());
-        }
-        fetched
+    fn send(&mut self, from: NodeId, messages: Vec<(NodeId, PeerMessage)>) {
+        self.network.extend(messages.into_iter().map(|(to, message)| Envelope {
+            from,
+            to,
+            message,
+        }));
     }
 
     /// Writes all that is queued. False if the disk failed, which ends the member.
@@ -352,13 +284,12 @@ impl Cluster {
         if self.frozen.contains(&member) || !life.writer.is_blocked() && !life.writer.begin() {
             return true;
         }
-        let Ok(persisted) = life.writer.finish() else { return false };
-        let Some(persisted) = persisted else { return true };
-        for message in persisted.then_send {
-            let to = message.to;
-            self.network.push(Envelope { from: member, to, message: PeerMessage::Raft(message) });
+        let mut outbox = Outbox::default();
+        let Ok(persisted) = life.finish_write(&mut outbox) else { return false };
+        if let Some(persisted) = persisted {
+            self.send(member, outbox.peers);
+            self.round(member, vec![persisted]);
         }
-        self.round(member, vec![Input::Persisted(persisted.ticket)]);
         true
     }
 
@@ -387,8 +318,7 @@ impl Cluster {
     /// Advances all clocks without a tick.
     pub fn pass_time(&mut self, time: Duration) {
         for life in self.slots.values_mut().filter_map(|slot| slot.life.as_mut()) {
-            life.time += time;
-            life.replica.set_time(life.time);
+            life.pass_time(time);
         }
     }
 
