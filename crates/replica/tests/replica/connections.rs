@@ -1,98 +1,47 @@
 //! Between the moment when a new stream is taken into use and the turn that hears of it there may be
 //! other turns: that word waits behind everything in the inbox, and a turn takes 256 events at most.
 
-use raft::{Body, Fetch, Incarnation, Index, Message, NodeId, Notice, Persist, RoleName};
-use replica::{
-    CheckpointWork, ChunkId, DiskWriter, EventLoop, Input, NextFrame, NodeEvent, PeerMessage,
-    PeerQueue, Ports, ReadState, Release, Replica, Reply, RequestId, Started, Storage,
-    TURN_EVENTS_MAX,
-};
+use raft::{Body, Incarnation, Index, Message, RoleName};
+use replica::{Input, NextFrame, NodeEvent, PeerMessage, PeerQueue, TURN_EVENTS_MAX};
 use std::time::Duration;
-use wal::{Identity, MemoryDisk, Options};
 
-use crate::cluster::{CLUSTER, Cluster, id};
+use crate::cluster::{Cluster, id};
+use crate::recorder::{Recorder, TICK, new_member};
 
-const TICK: Duration = Duration::from_millis(25);
-
-struct World {
-    now: Duration,
-    writer: DiskWriter<MemoryDisk>,
-    /// To the peer with the number 2; of the other one nothing is heard.
-    queue: PeerQueue,
+/// Returns the queue to the peer with the number 2; of the other one nothing is heard.
+fn queue(world: &mut Recorder) -> &mut PeerQueue {
+    world.queues.get_mut(&id(2)).unwrap()
 }
 
-impl Ports for World {
-    fn now(&mut self) -> Duration {
-        self.now
+/// Takes all messages that leave on a stream.
+fn leaves(queue: &mut PeerQueue, number: u64) -> Vec<Message> {
+    let mut messages = Vec::new();
+    while queue.is_ready(number) {
+        let NextFrame::Batch(batch) = queue.next_frame(number, |_| unreachable!()) else {
+            break;
+        };
+        messages.extend(batch.into_iter().filter_map(|message| match message {
+            PeerMessage::Raft(message) => Some(message),
+            _ => None,
+        }));
     }
-    fn send(&mut self, to: NodeId, message: PeerMessage) -> Option<PeerMessage> {
-        if to == id(2) { self.queue.push(message) } else { None }
-    }
-    fn connected(&mut self, peer: NodeId) {
-        if peer == id(2) {
-            self.queue.heard();
-        }
-    }
-    fn flush(&mut self) {}
-    fn persist(&mut self, persist: Persist) {
-        self.writer.push(persist);
-    }
-    fn fetch(&mut self, _: Fetch) {}
-    fn checkpoint(&mut self, _: CheckpointWork) {}
-    fn read_chunk(&mut self, _: NodeId, _: ChunkId) {}
-    fn read_values(&mut self, _: raft::Index, _: store::ValueRequest) {}
-    fn release(&mut self, _: Release) {}
-    fn publish(&mut self, _: ReadState) {}
-    fn reply(&mut self, _: &mut Vec<(RequestId, Reply)>) {}
-    fn notice(&mut self, notice: Notice) {
-        panic!("{notice:?}");
-    }
-}
-
-impl World {
-    /// Takes all messages that leave on a stream.
-    fn leaves(&mut self, number: u64) -> Vec<Message> {
-        let mut messages = Vec::new();
-        while self.queue.is_ready(number) {
-            let NextFrame::Batch(batch) = self.queue.next_frame(number, |_| unreachable!()) else {
-                break;
-            };
-            messages.extend(batch.into_iter().filter_map(|message| match message {
-                PeerMessage::Raft(message) => Some(message),
-                _ => None,
-            }));
-        }
-        messages
-    }
-
-    fn disk(&mut self) -> Vec<NodeEvent> {
-        let is_writing = self.writer.begin();
-        let persisted = is_writing.then(|| self.writer.finish().unwrap()).flatten();
-        persisted.map(NodeEvent::Persisted).into_iter().collect()
-    }
+    messages
 }
 
 #[test]
 fn nothing_is_claimed_of_a_peer_on_a_stream_that_the_node_has_not_heard_of() {
-    let config = Cluster::new(3, 21).config(id(1));
-    let identity = Identity { cluster: CLUSTER, member: 1 };
-    let Started { storage, restored, .. } =
-        Storage::start(MemoryDisk::default(), identity, Options::default(), 21).unwrap();
-    let own = restored.log.incarnation;
-    let mut world = World {
-        now: Duration::ZERO,
-        writer: DiskWriter::new(storage),
-        queue: PeerQueue::default(),
-    };
-    let mut event_loop = EventLoop::new(Replica::new(config, restored), TICK, world.now);
-    world.queue.open(1);
+    let member = new_member(Cluster::new(3, 21).config(id(1)));
+    let own = member.published.logs.own;
+    let (mut event_loop, mut world) = Recorder::around(member, Duration::ZERO);
+    world.queues = [2, 3].map(|peer| (id(peer), PeerQueue::default())).into();
+    queue(&mut world).open(1);
     let mut events = vec![NodeEvent::Inputs(vec![Input::Connected(id(2))])];
     // The peer agrees to everything, and acknowledges what it is sent.
     for _ in 0..200 {
         world.now += TICK;
         event_loop.turn(events, &mut world);
-        events = world.disk();
-        for message in world.leaves(1) {
+        events = world.run_disk();
+        for message in leaves(queue(&mut world), 1) {
             let body = match message.body {
                 Body::PreVote { .. } => Body::PreVoteReply { granted: true },
                 Body::Vote { last, .. } => Body::VoteReply { granted: true, last, candidate: own },
@@ -113,7 +62,7 @@ fn nothing_is_claimed_of_a_peer_on_a_stream_that_the_node_has_not_heard_of() {
 
     // The peer's process ends, and an older copy of its disk takes its place. A stream to it is taken into
     // use, and the word of that is the last in the inbox.
-    world.queue.open(2);
+    queue(&mut world).open(2);
     let mut inbox: Vec<NodeEvent> =
         (0..TURN_EVENTS_MAX).map(|_| NodeEvent::Inputs(vec![])).collect();
     inbox.push(NodeEvent::Inputs(vec![Input::Connected(id(2))]));
@@ -122,9 +71,11 @@ fn nothing_is_claimed_of_a_peer_on_a_stream_that_the_node_has_not_heard_of() {
         world.now += 10 * TICK;
         let first = inbox.drain(..inbox.len().min(TURN_EVENTS_MAX)).collect::<Vec<_>>();
         event_loop.turn(first, &mut world);
-        claimed.extend(world.leaves(2).into_iter().filter_map(|message| match message.body {
-            Body::Heartbeat { commit, .. } | Body::Commit { commit } => Some(commit),
-            _ => None,
+        claimed.extend(leaves(queue(&mut world), 2).into_iter().filter_map(|message| {
+            match message.body {
+                Body::Heartbeat { commit, .. } | Body::Commit { commit } => Some(commit),
+                _ => None,
+            }
         }));
     }
     assert!(claimed.iter().all(|commit| *commit == Index(0)), "claimed: {claimed:?}");

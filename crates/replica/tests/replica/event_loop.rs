@@ -1,101 +1,26 @@
 //! The member's loop by a clock of the test's: in which order it delivers, and how long a turn lasts.
 
-use raft::{Fetch, NodeId, Notice, Persist, RoleName};
-use replica::{
-    CheckpointWork, ChunkId, DiskReader, DiskWriter, EventLoop, Input, NodeEvent, PeerMessage,
-    Ports, Proposal, ReadState, Release, Replica, Reply, RequestId, RequestKind, Started, Storage,
-    TURN_MAX,
-};
+use raft::RoleName;
+use replica::{EventLoop, Input, NodeEvent, Proposal, RequestId, RequestKind, TURN_MAX};
 use std::time::Duration;
-use wal::{Identity, MemoryDisk, Options};
 
-use crate::cluster::{CLUSTER, Cluster, id, put};
+use crate::cluster::{Cluster, id, put};
+use crate::recorder::{Recorder, TICK, new_member};
 
-const TICK: Duration = Duration::from_millis(25);
-
-/// The world around one member. Each look at the clock takes a third of the time that a
-/// turn may last, or as long as the test says, as if a slice of work took so long.
-struct World {
-    now: Duration,
-    writer: DiskWriter<MemoryDisk>,
-    reader: DiskReader<MemoryDisk>,
-    revision: i64,
-    answered: usize,
-    /// The time that a look at the clock takes.
-    slice: Duration,
-    unix_time: Option<Duration>,
-}
-
-impl World {
-    const SLICE: Duration = TURN_MAX.checked_div(3).unwrap();
-}
-
-impl Ports for World {
-    fn now(&mut self) -> Duration {
-        self.now += self.slice;
-        self.now
-    }
-
-    fn unix_time(&mut self) -> Option<Duration> {
-        self.unix_time
-    }
-
-    fn send(&mut self, _: NodeId, message: PeerMessage) -> Option<PeerMessage> {
-        panic!("a member alone has no peers: {message:?}");
-    }
-
-    fn connected(&mut self, _: NodeId) {}
-
-    fn flush(&mut self) {}
-
-    fn persist(&mut self, persist: Persist) {
-        self.writer.push(persist);
-    }
-
-    fn fetch(&mut self, fetch: Fetch) {
-        self.reader.push(fetch);
-    }
-
-    fn checkpoint(&mut self, _: CheckpointWork) {}
-    fn read_chunk(&mut self, _: NodeId, _: ChunkId) {}
-    fn read_values(&mut self, _: raft::Index, _: store::ValueRequest) {}
-    fn release(&mut self, _: Release) {}
-
-    fn publish(&mut self, published: ReadState) {
-        self.revision = published.view.revision().0;
-    }
-
-    fn reply(&mut self, replies: &mut Vec<(RequestId, Reply)>) {
-        for (request, reply) in replies.drain(..) {
-            let Reply::Applied { revision, .. } = reply else { panic!("{request:?}: {reply:?}") };
-            assert!(revision.0 <= self.revision, "what is answered can be read");
-            self.answered += 1;
-        }
-    }
-
-    fn notice(&mut self, notice: Notice) {
-        panic!("{notice:?}");
-    }
-}
+/// The time that a look at the clock takes, unless a test sets another: a third of a turn.
+const SLICE: Duration = TURN_MAX.checked_div(3).unwrap();
 
 /// A member alone that leads.
-fn alone() -> (EventLoop, World) {
+fn alone() -> (EventLoop, Recorder) {
     let mut config = Cluster::new(1, 21).config(id(1));
     config.admitted_bytes_max = 1 << 20;
-    let identity = Identity { cluster: CLUSTER, member: 1 };
-    let Started { storage, restored, .. } =
-        Storage::start(MemoryDisk::default(), identity, Options::default(), 21).unwrap();
-    let (reader, writer) = (DiskReader::new(&storage), DiskWriter::new(storage));
-    let now = Duration::ZERO;
-    let slice = World::SLICE;
-    let mut world = World { now, writer, reader, revision: 0, answered: 0, slice, unix_time: None };
-    let mut event_loop = EventLoop::new(Replica::new(config, restored), TICK, world.now);
+    let (mut event_loop, mut world) = Recorder::around(new_member(config), SLICE);
     let mut turns = 0;
     let mut events = Vec::new();
     while event_loop.replica().status().role != RoleName::Leader || event_loop.has_work() {
         world.now = world.now.max(event_loop.wake_at());
         turn(&mut event_loop, events, &mut world);
-        events = disk(&mut world);
+        events = world.run_disk();
         turns += 1;
         assert!(turns < 1000, "nobody is elected");
     }
@@ -103,23 +28,11 @@ fn alone() -> (EventLoop, World) {
 }
 
 /// Runs a turn, which must not last longer than one may and the slice in which that was over.
-fn turn(event_loop: &mut EventLoop, events: Vec<NodeEvent>, world: &mut World) {
+fn turn(event_loop: &mut EventLoop, events: Vec<NodeEvent>, world: &mut Recorder) {
     let before = world.now;
     event_loop.turn(events, world);
-    let lasted = world.now - before - World::SLICE;
-    assert!(lasted <= TURN_MAX + World::SLICE, "a turn lasts {lasted:?}");
-}
-
-/// Returns the events of the disk when it has done all that it was asked for.
-fn disk(world: &mut World) -> Vec<NodeEvent> {
-    let mut events = Vec::new();
-    while let Some(fetch) = world.reader.begin() {
-        events.push(NodeEvent::Inputs(world.reader.fetch(fetch).unwrap()));
-    }
-    if world.writer.begin() {
-        events.extend(world.writer.finish().unwrap().map(NodeEvent::Persisted));
-    }
-    events
+    let lasted = world.now - before - SLICE;
+    assert!(lasted <= TURN_MAX + SLICE, "a turn lasts {lasted:?}");
 }
 
 /// Many writes that become committed at once are applied and answered in more than one turn, between
@@ -131,14 +44,14 @@ fn a_turn_ends_while_there_is_more_to_do() {
     let propose = |number| Input::Propose { request: RequestId(number), proposal: put("k", "v") };
     let mut events = vec![NodeEvent::Inputs((0..writes).map(propose).collect())];
     let mut went_on = 0;
-    while world.answered < writes as usize {
+    while world.replies.len() < writes as usize {
         turn(&mut event_loop, events, &mut world);
         assert!(
             event_loop.wants_to_yield() || !event_loop.has_work(),
             "others run before the next"
         );
         went_on += usize::from(event_loop.has_work());
-        events = disk(&mut world);
+        events = world.run_disk();
         if events.is_empty() && !event_loop.has_work() {
             world.now = world.now.max(event_loop.wake_at());
         }
@@ -162,16 +75,16 @@ fn commands_that_come_to_many_keys_are_few_in_a_slice() {
     let success = vec![op(Request::RequestRange(all)), op(Request::RequestPut(put_one))];
     let dear = TxnRequest { success, ..TxnRequest::default() };
     let (mut event_loop, mut world) = alone();
-    let mut run = |proposals: Vec<Proposal>, world: &mut World| {
-        let (count, before) = (proposals.len(), world.answered);
+    let mut run = |proposals: Vec<Proposal>, world: &mut Recorder| {
+        let (count, before) = (proposals.len(), world.replies.len());
         let propose = |(number, proposal)| Input::Propose { request: RequestId(number), proposal };
         let mut events = vec![NodeEvent::Inputs((0..).zip(proposals).map(propose).collect())];
         let mut most = 0;
-        while world.answered < before + count {
-            let answered = world.answered;
+        while world.replies.len() < before + count {
+            let answered = world.replies.len();
             turn(&mut event_loop, events, world);
-            most = most.max(world.answered - answered);
-            events = disk(world);
+            most = most.max(world.replies.len() - answered);
+            events = world.run_disk();
             if events.is_empty() && !event_loop.has_work() {
                 world.now = world.now.max(event_loop.wake_at());
             }
@@ -197,19 +110,19 @@ fn a_sweep_ends_however_late_it_is() {
     let mut events = vec![NodeEvent::Inputs((0..).zip(proposals).map(propose).collect())];
     for _ in 0..100 {
         event_loop.turn(events, &mut world);
-        events = disk(&mut world);
+        events = world.run_disk();
         world.now = world.now.max(event_loop.wake_at());
     }
-    assert_eq!(world.answered, 4);
+    assert_eq!(world.replies.len(), 4);
 }
 
 /// Returns the most leases that go between two ticks, of 20,000 that expire together, where a slice of work takes so long.
 fn expired_in_a_tick(slice: Duration) -> u64 {
     let (mut event_loop, mut world) = alone();
     world.slice = Duration::ZERO;
-    let settle = |event_loop: &mut EventLoop, mut events, world: &mut World| loop {
+    let settle = |event_loop: &mut EventLoop, mut events, world: &mut Recorder| loop {
         event_loop.turn(events, world);
-        events = disk(world);
+        events = world.run_disk();
         if events.is_empty() && !event_loop.has_work() {
             return event_loop.replica().read_state().view.leases().count() as u64;
         }
@@ -259,7 +172,7 @@ fn write_before_a_step_of_the_clock_keeps_its_time() {
         for _ in 0..20 {
             world.now += TICK;
             event_loop.turn(events, &mut world);
-            events = disk(&mut world);
+            events = world.run_disk();
         }
     }
     let found = event_loop.replica().read_state().cluster.times.at(SECOND + 30, SECOND + 60);

@@ -18,6 +18,7 @@ mod long_commands;
 mod lost_files;
 mod member_changes;
 mod pieces;
+mod recorder;
 mod repair;
 mod requests;
 mod space;

@@ -1,66 +1,14 @@
 //! The time that the member's loop gives to sweeping.
 
-use raft::{Fetch, NodeId, Notice, Persist};
-use replica::{
-    CheckpointWork, ChunkId, DiskWriter, EventLoop, Input, NodeEvent, PeerMessage, Ports,
-    ReadState, Release, Reply, RequestId, Watched,
-};
+use replica::{EventLoop, Input, NodeEvent, Reply, Watched};
 use std::time::Duration;
-use wal::MemoryDisk;
 
 use crate::cluster::{Cluster, compact};
-
-/// A clock that goes on by a step whenever it is read, and what a turn wants written and answered.
-struct Recorder {
-    now: Duration,
-    step: Duration,
-    persists: Vec<Persist>,
-    replies: Vec<(RequestId, Reply)>,
-    watched: Watched,
-}
-
-impl Ports for Recorder {
-    fn now(&mut self) -> Duration {
-        self.now += self.step;
-        self.now
-    }
-
-    fn send(&mut self, _: NodeId, _: PeerMessage) -> Option<PeerMessage> {
-        None
-    }
-
-    fn connected(&mut self, _: NodeId) {}
-
-    fn flush(&mut self) {}
-
-    fn persist(&mut self, persist: Persist) {
-        self.persists.push(persist);
-    }
-
-    fn fetch(&mut self, _: Fetch) {}
-
-    fn checkpoint(&mut self, _: CheckpointWork) {}
-    fn read_chunk(&mut self, _: NodeId, _: ChunkId) {}
-    fn read_values(&mut self, _: raft::Index, _: store::ValueRequest) {}
-    fn release(&mut self, _: Release) {}
-
-    fn publish(&mut self, _: ReadState) {}
-
-    fn watched(&mut self) -> Watched {
-        self.watched
-    }
-
-    fn reply(&mut self, replies: &mut Vec<(RequestId, Reply)>) {
-        self.replies.append(replies);
-    }
-
-    fn notice(&mut self, _: Notice) {}
-}
+use crate::recorder::Recorder;
 
 /// A physical compaction, which is answered after its sweep.
 struct Compaction {
     event_loop: EventLoop,
-    writer: DiskWriter<MemoryDisk>,
     ports: Recorder,
     turns: u32,
     working: Duration,
@@ -79,26 +27,20 @@ impl Compaction {
         cluster.settle();
         let (request, proposal) = (cluster.request(), compact(versions, true));
         let life = cluster.slots.get_mut(&leader).unwrap().life.take().unwrap();
-        let (persists, replies) = (Vec::new(), Vec::new());
-        let mut ports = Recorder { now: Duration::ZERO, step, persists, replies, watched };
-        let mut event_loop = EventLoop::new(life.replica, Duration::from_millis(25), ports.now);
+        let (mut event_loop, mut ports) = Recorder::around(life, step);
+        ports.watched = watched;
         event_loop
             .turn([NodeEvent::Inputs(vec![Input::Propose { request, proposal }])], &mut ports);
-        Compaction { event_loop, writer: life.writer, ports, turns: 0, working: Duration::ZERO }
+        Compaction { event_loop, ports, turns: 0, working: Duration::ZERO }
     }
 
     /// Runs turns until the response, or for so many seconds. Returns the time of the response.
     fn run(&mut self, seconds: u64) -> Option<Duration> {
-        let Compaction { event_loop, writer, ports, turns, working } = self;
+        let Compaction { event_loop, ports, turns, working } = self;
         let end = ports.now + Duration::from_secs(seconds);
         while ports.replies.is_empty() && ports.now < end {
-            let mut events = Vec::new();
-            if !ports.persists.is_empty() {
-                ports.persists.drain(..).for_each(|persist| writer.push(persist));
-                while writer.begin() {
-                    events.extend(writer.finish().unwrap().map(NodeEvent::Persisted));
-                }
-            } else if !event_loop.has_work() {
+            let events = ports.run_disk();
+            if events.is_empty() && !event_loop.has_work() {
                 ports.now = ports.now.max(event_loop.wake_at());
             }
             let turn = ports.now;
