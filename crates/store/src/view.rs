@@ -1,16 +1,15 @@
 //! Reads: the store as it was when the view was taken, and all that history still holds.
 
-use std::cmp::Ordering;
+mod compare;
+mod size;
+
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use values::{Cache, Hold, ReadError, Unreadable};
 
-use crate::command::{
-    Compare, CompareResult, CompareTarget, KeyValue, LeaseId, Limits, Op, Operand, Range, Refusal,
-    Revision, SortTarget, Txn,
-};
+use crate::command::{KeyValue, LeaseId, Limits, Op, Range, Refusal, Revision, SortTarget, Txn};
 use crate::command_values::CommandValues;
 use crate::cost_limits::CostLimits;
 use crate::history::{History, PREFETCH};
@@ -21,6 +20,10 @@ use crate::record::{Address, KeyPointer, Record};
 use crate::selection::Selection;
 use crate::span::Span;
 use crate::tree::Tree;
+
+pub(crate) use compare::{holds_for, satisfies};
+pub use size::LEASE_OVERHEAD;
+pub(crate) use size::VERSION_OVERHEAD;
 
 /// The store at one moment. It is cheap to take and to clone; later writes, compactions and sweeps do
 /// not change it. It keeps alive what it shows, so keep it no longer than it is read.
@@ -59,19 +62,6 @@ pub struct Tally {
     /// Revoked and expired leases.
     pub revocations: u64,
 }
-
-/// Bytes of memory that a key takes in the tree, as `tests/store_memory.rs` measures it.
-const KEY_OVERHEAD: u64 = 20;
-/// Bytes of memory that a version takes beyond its key and value.
-pub(crate) const VERSION_OVERHEAD: u64 = 16;
-/// Bytes of memory that a separate value takes while it is not cached: its stub, and its offset.
-const SEPARATE_OVERHEAD: u64 = 16;
-
-/// Bytes of memory that a lease with one key takes in a member: here, and for its expiry.
-pub const LEASE_OVERHEAD: u64 = 200;
-
-/// Bytes of memory that an empty store takes: the block that is being filled.
-const EMPTY_STORE_BYTES: u64 = 16 << 10;
 
 /// Records for which there is room at once if a range asks for as many.
 const FOUND_AHEAD: usize = 128;
@@ -135,43 +125,9 @@ impl View {
         self.tree.live()
     }
 
-    /// Returns the bytes of keys and values of all versions held, and of what the index holds of long
-    /// keys besides. It is the one figure that depends on how far the store has been swept, and when.
-    pub fn bytes(&self) -> u64 {
-        self.history.bytes() + self.tree.separator_bytes()
-    }
-
-    /// Returns about how much memory the store takes without its [`Cache`], in bytes.
-    pub fn memory(&self) -> u64 {
-        let sizes = self.history.sizes();
-        self.size() - sizes.separate_bytes.saturating_sub(SEPARATE_OVERHEAD * sizes.separate)
-    }
-
     /// Returns the cache of the separate values.
     pub fn cache(&self) -> &Arc<Cache> {
         self.history.cache()
-    }
-
-    /// Returns the size of the store, in bytes: the keys and values of all versions held, and what each
-    /// key, each version and each lease takes besides.
-    pub fn size(&self) -> u64 {
-        let besides = KEY_OVERHEAD * self.tree.keys()
-            + VERSION_OVERHEAD * self.history.reachable()
-            + LEASE_OVERHEAD * self.leases.len() as u64;
-        EMPTY_STORE_BYTES + self.bytes() + besides
-    }
-
-    /// Returns the part of [`View::size`] that a compaction at the current revision would free.
-    /// Reads all keys.
-    pub fn history_size(&self) -> u64 {
-        let mut live = 0;
-        self.scan_live(&Span::new(b"\0", b"\0"), &mut |record| {
-            live += record.payload_len();
-            ControlFlow::Continue(())
-        });
-        self.history.bytes().saturating_sub(live)
-            + VERSION_OVERHEAD * self.history.reachable().saturating_sub(self.keys())
-            + KEY_OVERHEAD * self.tree.keys().saturating_sub(self.keys())
     }
 
     /// Returns the memory that sweeps have freed so far. An older view of the same store keeps at most
@@ -208,20 +164,6 @@ impl View {
     /// Returns the innermost quota that covers a key, by its place among [`View::quotas`].
     pub fn quota_of(&self, key: &[u8]) -> Option<usize> {
         self.quotas.innermost(key)
-    }
-
-    /// Returns for each quota about the part of [`View::history_size`] whose innermost quota it is. Reads
-    /// all changes since the last compaction.
-    pub fn history_by_quota(&self) -> Vec<u64> {
-        let mut sizes = vec![0; self.quotas().count()];
-        let first = self.change(self.address(Revision(self.compacted().max(0) + 1)));
-        for change in std::iter::successors(first, |it| self.change(it.next())) {
-            if let Some(place) = self.quota_of(change.key()) {
-                sizes[place] += change.payload_len() + VERSION_OVERHEAD;
-            }
-        }
-        let live = self.quotas().map(|(_, used)| used.bytes + VERSION_OVERHEAD * used.keys);
-        sizes.into_iter().zip(live).map(|(all, live)| all.saturating_sub(live)).collect()
     }
 
     /// Returns the keys of a lease, in order. Looks at no other key.
@@ -361,38 +303,6 @@ impl View {
             revision if revision < self.compacted => Err(Refusal::Compacted),
             _ => Ok(()),
         }
-    }
-
-    /// Returns whether all conditions are true.
-    pub(crate) fn all_hold(
-        &self,
-        compares: &[Compare],
-        values: &mut CommandValues,
-    ) -> Result<bool, Unreadable> {
-        self.all_hold_while(compares, values, &|| true)
-    }
-
-    /// Does the same, and fails once the result is no longer wanted.
-    pub(crate) fn all_hold_while(
-        &self,
-        compares: &[Compare],
-        values: &mut CommandValues,
-        is_wanted: IsWanted<'_>,
-    ) -> Result<bool, Unreadable> {
-        for compare in compares {
-            let mut last = None;
-            self.scan_live(&Span::new(&compare.key, &compare.range_end), &mut |record| {
-                let wanted = check_wanted(&record, is_wanted);
-                match last.insert(wanted.and_then(|()| holds_for(compare, Some(&record), values))) {
-                    Ok(true) => ControlFlow::Continue(()),
-                    _ => ControlFlow::Break(()),
-                }
-            });
-            if !last.unwrap_or_else(|| holds_for(compare, None, values))? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
     }
 
     /// Returns the key as it is now, if it exists.
@@ -557,68 +467,6 @@ pub(crate) fn answer(record: &Record<'_>, range: &Range) -> KeyValue {
         kv.lease = LeaseId(0);
     }
     kv
-}
-
-/// Returns whether a comparison is true of a key, or of the absence of any.
-pub(crate) fn holds_for<'a>(
-    compare: &Compare,
-    record: Option<&Record<'a>>,
-    values: &mut CommandValues,
-) -> Result<bool, Unreadable> {
-    let number = |stored: fn(&Record<'a>) -> i64, given: Option<i64>| {
-        record.map_or(0, stored).cmp(&given.unwrap_or(0))
-    };
-    let order = match compare.target {
-        CompareTarget::Value => match (record, &compare.operand) {
-            // No value is unequal to nothing, too.
-            (None, _) => return Ok(false),
-            (Some(record), Operand::Value(given)) => match record.inline_value() {
-                Some(value) => value.cmp(given),
-                None => return values.compare(record, compare.result, given),
-            },
-            (Some(record), _) => record.value_len().cmp(&0),
-        },
-        CompareTarget::Version => number(
-            |record| record.version,
-            match compare.operand {
-                Operand::Version(given) => Some(given),
-                _ => None,
-            },
-        ),
-        CompareTarget::Create => number(
-            |record| record.create_revision,
-            match compare.operand {
-                Operand::Create(given) => Some(given),
-                _ => None,
-            },
-        ),
-        CompareTarget::Mod => number(
-            |record| record.mod_revision,
-            match compare.operand {
-                Operand::Mod(given) => Some(given),
-                _ => None,
-            },
-        ),
-        CompareTarget::Lease => number(
-            |record| record.lease,
-            match compare.operand {
-                Operand::Lease(given) => Some(given),
-                _ => None,
-            },
-        ),
-        CompareTarget::Unknown(_) => Ordering::Equal,
-    };
-    Ok(satisfies(order, compare.result))
-}
-
-pub(crate) fn satisfies(order: Ordering, result: CompareResult) -> bool {
-    match result {
-        CompareResult::Equal => order.is_eq(),
-        CompareResult::Greater => order.is_gt(),
-        CompareResult::Less => order.is_lt(),
-        CompareResult::NotEqual => order.is_ne(),
-        CompareResult::Unknown(_) => true,
-    }
 }
 
 pub(crate) fn change(record: &Record<'_>) -> Change {
