@@ -9,13 +9,14 @@
 //! copy of a block before a direct write to it.
 
 mod deadlines;
+mod handle;
 #[cfg(target_os = "linux")]
 mod linux;
 mod reading;
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -24,20 +25,17 @@ use std::time::Instant;
 use rustix::fs::{Timespec, Timestamps, UTIME_NOW, futimens};
 use rustix::io::Errno;
 
-#[cfg(target_os = "linux")]
-use crate::block_buffer::is_aligned;
-use crate::disk::{Disk, DiskFile, Job, Rest};
+use crate::disk::{Disk, Job, Rest};
 use deadlines::Deadlines;
-use reading::{FILE_TIMEOUT, pieces};
+pub use handle::DiskFileHandle;
+use handle::FileCalls;
+use reading::FILE_TIMEOUT;
 
 /// Name of the file that carries the lock. It stays empty.
 const LOCK_NAME: &str = "LOCK";
 
 /// Bytes that are read at once. For more the system would queue megabytes at the disk, ahead of the log's next write.
 const READ_AT_ONCE: usize = 256 << 10;
-/// The same past the page cache, where the system reads nothing ahead.
-#[cfg(target_os = "linux")]
-const DIRECT_READ_AT_ONCE: usize = 1 << 20;
 /// Maximum number of threads that run jobs. Each may hold a whole file in memory.
 const JOB_THREADS_MAX: usize = 8;
 
@@ -380,127 +378,11 @@ fn free(file: File, rest: Rest<'_>) -> io::Result<()> {
     rest().map(drop)
 }
 
-/// An open file of a [`FileDisk`].
-#[derive(Debug)]
-pub struct DiskFileHandle {
-    file: Arc<File>,
-    calls: FileCalls,
-    disk: FileDisk,
-    /// The name under which it was opened.
-    name: String,
-}
-
-/// The [`Calls`] of one open file.
-#[derive(Debug)]
-enum FileCalls {
-    Portable,
-    /// `direct` is the same file, opened for direct IO if the file system supports them.
-    #[cfg(target_os = "linux")]
-    Linux {
-        direct: Option<Arc<File>>,
-    },
-}
-
-impl DiskFile for DiskFileHandle {
-    fn len(&self) -> io::Result<u64> {
-        Ok(self.file.metadata()?.len())
-    }
-
-    fn identity(&self) -> io::Result<u64> {
-        Ok(self.file.metadata()?.ino())
-    }
-
-    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        for (piece, offset) in pieces(buffer, offset, READ_AT_ONCE) {
-            if !self.disk.read_cached(&self.name, Some(&self.file), piece, offset) {
-                self.disk.read_open(&self.name, &self.file, piece, offset)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn read_once_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        match &self.calls {
-            #[cfg(target_os = "linux")]
-            FileCalls::Linux { direct: Some(direct) } if is_aligned(buffer, offset) => {
-                pieces(buffer, offset, DIRECT_READ_AT_ONCE).try_for_each(|(piece, offset)| {
-                    self.disk.read_open(&self.name, direct, piece, offset)
-                })
-            }
-            _ => self.read_at(buffer, offset),
-        }
-    }
-
-    fn forget_cached(&self) {
-        match self.calls {
-            #[cfg(target_os = "linux")]
-            FileCalls::Linux { .. } => linux::forget_cached(&self.file),
-            FileCalls::Portable => {}
-        }
-    }
-
-    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        match &self.calls {
-            #[cfg(target_os = "linux")]
-            FileCalls::Linux { direct: Some(direct) } if is_aligned(bytes, offset) => {
-                direct.write_all_at(bytes, offset)
-            }
-            _ => self.file.write_all_at(bytes, offset),
-        }
-    }
-
-    fn allocate(&self, len: u64) -> io::Result<()> {
-        if len <= self.len()? {
-            return self.file.set_len(len);
-        }
-        match self.calls {
-            #[cfg(target_os = "linux")]
-            FileCalls::Linux { .. } => linux::allocate(&self.file, len),
-            // The file is sparse, so a full disk fails a later write instead of this call.
-            FileCalls::Portable => self.file.set_len(len),
-        }
-    }
-
-    fn overwrite_in_place(&self) {
-        match self.calls {
-            #[cfg(target_os = "linux")]
-            FileCalls::Linux { .. } => linux::disable_copy_on_write(&self.file),
-            FileCalls::Portable => {}
-        }
-    }
-
-    fn write_pair([first, second]: &[Self; 2], bytes: &[u8]) -> io::Result<()> {
-        let write = |file: &Self| file.write_at(bytes, 0).and_then(|()| file.sync());
-        std::thread::scope(|scope| {
-            let thread = std::thread::Builder::new().name("file".to_owned());
-            let beside = thread.spawn_scoped(scope, || write(second));
-            write(first)?;
-            beside.map_or_else(|_| write(second), |it| it.join().expect("a write never panics"))
-        })
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        self.file.sync_data()
-    }
-
-    fn write_durably(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        match &self.calls {
-            #[cfg(target_os = "linux")]
-            FileCalls::Linux { direct: Some(direct) } if is_aligned(bytes, offset) => {
-                linux::write_through(direct, bytes, offset)
-            }
-            _ => {
-                self.file.write_all_at(bytes, offset)?;
-                self.sync()
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::block_buffer::BlockBuffer;
+    use crate::disk::DiskFile;
     use crate::sector::BLOCK;
 
     /// Writes blocks of the given byte in both ways, and reads them back after each.
