@@ -34,6 +34,9 @@
 //! | a damaged log is refused, or all of it is found | `Cluster::may_start` |
 //! | a local read shows a state of the past, whole, or is refused for its revision | `check_local_range` |
 
+mod claims;
+mod commits;
+
 use crate::check::alarms::AlarmModel;
 use crate::check::auth::AuthRecords;
 use crate::check::leases::LeaseRecords;
@@ -42,19 +45,17 @@ use crate::digest::Digest;
 use crate::faults::injector::CLOCK_RATE_MAX;
 use crate::faults::kind::Fault;
 use crate::marks::{Mark, Marks};
-use crate::node::expected_log::{LogState, Logged, Write};
+use crate::node::expected_log::{Logged, Write};
 use crate::node::machine::Machine;
 use crate::scenario::{Micros, Scenario};
-use bytes::Bytes;
 use raft::{
-    Body, Entry, EntryKind, HardState, Index, Membership, Message, NodeId, Position, RoleName,
-    Status, Term, decode_admission, decode_membership,
+    Body, Entry, EntryKind, Index, Membership, NodeId, Position, RoleName, Status, Term,
+    decode_membership,
 };
 use replica::{Actor, Header, Origin, RequestKind, StateDigest};
 use std::collections::{BTreeMap, BTreeSet};
 use store::{Amount, Command, LeaseId, Model, Quota, Revision};
-use wire::log::member_change::Change;
-use wire::log::{MemberAttributes, MemberChange};
+use wire::log::MemberAttributes;
 
 /// Sees everything, and panics at the first broken rule.
 pub struct Oracle {
@@ -326,157 +327,6 @@ impl Oracle {
         marks.sometimes(Mark::TwoLeaders, leaders > 1);
     }
 
-    fn note_commit(
-        &mut self,
-        machines: &[Machine],
-        machine: &Machine,
-        status: Status,
-        marks: &mut Marks,
-    ) {
-        let (id, commit) = (status.id, status.commit);
-        let log = &machine.expected_log.memory;
-        let leads = status.role == RoleName::Leader;
-        while self.committed() < commit {
-            let index = self.committed().next();
-            let logged =
-                log.get(index).unwrap_or_else(|| panic!("n{id} commits nothing at {index}"));
-            if leads {
-                let at = log.get(commit).map_or(Position::ORIGIN, |logged| logged.entry.at);
-                assert!(
-                    at.term == status.term,
-                    "n{id} leads term {} and commits {at} by counting",
-                    status.term
-                );
-            }
-            self.commit(machines, status, log, logged.clone(), marks);
-        }
-        assert!(
-            log.prefix(commit) == self.prefix(commit),
-            "n{id} commits another log up to {commit}"
-        );
-        marks.sometimes(Mark::CommitBeforeOwnDisk, leads && status.durable < commit);
-    }
-
-    /// Notes that an entry is committed, and checks that a quorum has it on disk.
-    fn commit(
-        &mut self,
-        machines: &[Machine],
-        by: Status,
-        log: &LogState,
-        logged: Logged,
-        marks: &mut Marks,
-    ) {
-        let id = by.id;
-        let at = logged.entry.at;
-        // What is on a disk that was taken away is there when it is put back.
-        let counts = |id| self.admitted.is_empty() || self.admitted.contains(&id);
-        let has = |machine: &&Machine| counts(machine.id) && machine.keeps(&logged);
-        let holders: BTreeSet<NodeId> =
-            machines.iter().filter(has).map(|machine| machine.id).collect();
-        // It may have been committed before a later entry named others.
-        let named = self.memberships.iter().filter(|(named_at, _)| log.holds(**named_at));
-        let (before, later): (Vec<_>, Vec<_>) = named.partition(|(named_at, _)| **named_at <= at);
-        let mut counted = before.last().into_iter().chain(&later).map(|(_, members)| *members);
-        assert!(
-            counted.any(|members| members.is_quorum(|id| holders.contains(&id))),
-            "n{id} counts {at} as committed; only {holders:?} have it on disk and count"
-        );
-        if logged.entry.kind == EntryKind::Admission {
-            let admission = decode_admission(&logged.entry.payload);
-            self.admitted.extend(admission.unwrap_or_default().into_keys());
-        }
-        if logged.entry.kind == EntryKind::Command {
-            let (Header { kind, origin, .. }, body) = Header::decode(&logged.entry.payload)
-                .unwrap_or_else(|unknown| panic!("{at}: {unknown}"));
-            assert!(self.origins.insert(origin), "{at} is the second entry of {origin:?}");
-            let actor = Actor::of_entry(&logged.entry.payload, &body);
-            if self.admits((at.index, origin.member), (&actor, kind, &body), marks) {
-                self.execute(at, kind, body);
-            }
-        }
-        if let Some(record) = replica::time_record(&logged.entry) {
-            let revision = self.states.get(record.index as usize).map(|state| state.revision.0);
-            assert!(revision == Some(record.revision), "{at} records a state that never was");
-        }
-        self.committed.push(logged);
-        // Terms in which things become known need not ascend; what they bound does.
-        let known = self.committed_by.last().copied().unwrap_or_default();
-        self.committed_by.push(by.term.max(known));
-        self.states.push(self.state());
-    }
-
-    /// Returns whether the model of users and roles lets a committed request take effect.
-    fn admits(
-        &mut self,
-        entry: (Index, NodeId),
-        request @ (actor, kind, body): (&Actor, RequestKind, &Bytes),
-        marks: &mut Marks,
-    ) -> bool {
-        let was_enabled = self.auth.model().is_enabled();
-        if self.auth.judge(entry, request, &self.model).is_err() {
-            if let Ok(Command::LeaseRevoke(revoke)) = kind.decode_command(body.clone()) {
-                self.leases.note_denied(revoke.id, self.now);
-            }
-            return false;
-        }
-        let mut mark = |mark, condition: bool| marks.sometimes(mark, was_enabled && condition);
-        let is_internal = *actor == Actor::Member;
-        let is_ordinary = matches!(actor, Actor::User { name, .. } if name != replica::ROOT);
-        mark(Mark::UserWrites, is_ordinary && kind == RequestKind::Txn);
-        mark(Mark::AuthDisabled, !self.auth.model().is_enabled());
-        mark(Mark::LeaseExpiresWithAuth, is_internal && kind == RequestKind::LeaseRevoke);
-        mark(Mark::AlarmWithAuth, is_internal && kind == RequestKind::AlarmChange);
-        mark(Mark::MembersChangeWithAuth, kind == RequestKind::MemberChange);
-        true
-    }
-
-    fn execute(&mut self, at: Position, kind: RequestKind, body: Bytes) {
-        if kind == RequestKind::MemberAttributes {
-            let publish: MemberAttributes =
-                prost::Message::decode(body).expect("members publish messages");
-            let id = NodeId(publish.member_id);
-            if !self.removed.contains(&id.0) {
-                self.names.insert(id, publish);
-            }
-            *self.unanswered_names.entry(id).or_default() += 1;
-            return;
-        }
-        if kind == RequestKind::MemberChange {
-            let MemberChange { member_id, change, .. } =
-                prost::Message::decode(body).expect("clients send messages");
-            let removed = match change {
-                Some(Change::Remove(_)) => member_id,
-                Some(Change::Add(add)) if add.replaces != 0 => add.replaces,
-                _ => return,
-            };
-            self.removed.insert(removed);
-            self.names.remove(&NodeId(removed));
-            self.alarms.forget(NodeId(removed));
-            return;
-        }
-        if kind == RequestKind::AlarmChange {
-            let change = prost::Message::decode(body).expect("members propose messages");
-            return self.alarms.apply(change, |member| self.removed.contains(&member));
-        }
-        if !kind.is_of_store() {
-            return;
-        }
-        let command = kind.decode_command(body).expect("clients send messages");
-        if self.alarms.refuses(&command) {
-            return;
-        }
-        let before = self.model.revision();
-        // Refused or not: the model says what the state is.
-        let outcome = self.model.apply(&command);
-        let made = Some(self.model.revision()).filter(|made| *made > before);
-        if let Ok(outcome) = outcome {
-            self.leases.note_done(at, &command, &outcome, made, self.now);
-        }
-        if let Some(revision) = made {
-            self.made.insert(revision, command);
-        }
-    }
-
     /// Notes that a member says that its name is known: the log has it, once for each time.
     pub fn note_named(&mut self, id: NodeId) {
         let unanswered = self.unanswered_names.get_mut(&id).filter(|count| **count > 0);
@@ -502,74 +352,6 @@ impl Oracle {
         match index.0 {
             0 => Some(Digest::default()),
             index => self.committed.get(index as usize - 1).map(|logged| logged.prefix),
-        }
-    }
-
-    /// Checks a message that claims something about its sender's disk when it leaves.
-    pub fn check_claim(&self, machines: &[Machine], message: &Message) {
-        let disk = &machines[message.from.0 as usize - 1].expected_log.disk;
-        let HardState { term, vote } = disk.hard_state;
-        if message.body == Body::TimeoutNow {
-            let leader = &machines[message.from.0 as usize - 1].expected_log.memory;
-            let target = machines[message.to.0 as usize - 1].own_log();
-            let last = leader.last().index;
-            // A later leader may have replaced what it had; it then ignores this message.
-            let overtaken = target.hard_state.term > message.term;
-            // One whose log is damaged refuses, and the leader may not know yet.
-            let refuses = machines[message.to.0 as usize - 1].incomplete_since.is_some();
-            let whole = refuses || target.prefix(last) == leader.prefix(last);
-            assert!(overtaken || whole, "{message}: on its disk it has not got all up to {last}");
-        }
-        let claims = matches!(
-            message.body,
-            Body::Vote { .. } | Body::VoteReply { granted: true, .. } | Body::Appended { .. }
-        );
-        if !claims || term > message.term {
-            return;
-        }
-        assert!(term == message.term, "{message}: the term is not on disk, but {term}");
-        match message.body {
-            Body::VoteReply { .. } => {
-                assert!(vote == Some(message.to), "{message}: the vote on disk is {vote:?}");
-            }
-            Body::Vote { last, .. } => {
-                assert!(vote == Some(message.from), "{message}: the vote on disk is {vote:?}");
-                let memory = &machines[message.from.0 as usize - 1].expected_log.memory;
-                let has =
-                    |kept: &LogState| kept.get(last.index).is_some_and(|l| l.entry.at == last);
-                // Another won this term meanwhile, and replaced it.
-                let held = last == Position::ORIGIN || has(disk) || !has(memory);
-                assert!(held, "{message}: the log on disk ends with {}", disk.last());
-            }
-            Body::Appended { matched } => self.check_appended(machines, message, matched),
-            _ => {}
-        }
-    }
-
-    /// Checks that the receiver of a leader's message has what the leader calls committed.
-    pub fn check_told(&self, machines: &[Machine], message: &Message) {
-        let (Body::Heartbeat { commit, .. } | Body::Commit { commit }) = message.body else {
-            return;
-        };
-        let log = &machines[message.to.0 as usize - 1].expected_log.memory;
-        assert!(
-            log.prefix(commit) == self.prefix(commit),
-            "{message}: its receiver's log is another one, and ends with {}",
-            log.last()
-        );
-    }
-
-    /// Checks that an acknowledged log is on disk, and is the leader's.
-    fn check_appended(&self, machines: &[Machine], message: &Message, matched: Index) {
-        let disk = &machines[message.from.0 as usize - 1].expected_log.disk;
-        let own = disk.prefix(matched);
-        assert!(own.is_some(), "{message}: the log on disk ends with {}", disk.last());
-        let leads =
-            |seen: &Seen| seen.status.role == RoleName::Leader && seen.status.term == message.term;
-        let leader = &machines[message.to.0 as usize - 1];
-        if leader.process.is_some() && self.seen.get(&leader.id).is_some_and(leads) {
-            let leaders = leader.expected_log.memory.prefix(matched);
-            assert!(own == leaders, "{message}: the leader's log is another one");
         }
     }
 
