@@ -2,12 +2,14 @@
 
 mod applying;
 mod archiving;
+mod inputs;
 mod proposing;
+mod publishing;
 mod time_records;
 mod values;
 
 use crate::checkpoint::coordinator::Checkpoints;
-use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, RestoredState};
+use crate::checkpoint::work::{CheckpointWork, RestoredState};
 use crate::config::{Config, Limits, RoundBudget};
 use crate::context::Context;
 use crate::disk::storage::Restored;
@@ -23,11 +25,10 @@ use crate::peer::fetch_throttle::FetchThrottle;
 use crate::peer::histories::Histories;
 use crate::peer::log_identities::LogIdentities;
 use crate::peer::message::PeerMessage;
-use crate::peer::standing::Standing;
 use crate::peer::supported_levels::SupportedLevels;
-use crate::read_state::{Exclusion, LeaderContact, ReadState};
+use crate::read_state::{Exclusion, LeaderContact};
 use crate::reply::{Reply, RequestId};
-use crate::requests::forwards::{Forwards, forward};
+use crate::requests::forwards::Forwards;
 use crate::requests::proposals::Proposals;
 use crate::requests::reads::Reads;
 use crate::space::coordinator::Space;
@@ -39,12 +40,11 @@ use crate::state::feature_level::FeatureLevel;
 use crate::state::kind::RequestKind;
 use crate::state::machine::StateMachine;
 use crate::state::unsupported::Unsupported;
-use raft::{Entry, Fetch, Membership, Node, NodeId, Notice, Ready, Status, Term, Ticket};
+use raft::{Membership, Node, NodeId, Notice, Ready, Status, Term};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use store::Revision;
-use wire::peer::ReadinessRequest;
 
 use applying::Waiter;
 use archiving::Archiving;
@@ -315,136 +315,6 @@ impl Replica {
         self.context.invariants.check(now);
     }
 
-    fn take(&mut self, input: Input, outbox: &mut Outbox) {
-        match input {
-            Input::Tick => self.tick(outbox),
-            Input::Second(second) => self.record_time(second),
-            Input::Archived(index) => self.archiving.archived = index,
-            Input::CheckpointWanted => self.checkpoints.request_after(0, &self.context),
-            Input::Peer(from, message) => self.on_peer(from, message, outbox),
-            Input::Disconnected(peer) => {
-                self.context.node.disconnected(peer);
-                self.context.supported_levels.forget(peer);
-                self.health.forget(peer);
-            }
-            Input::NotSent(peer, PeerMessage::Refused { boot_id, sequences }) => {
-                self.context.proposals.not_sent(peer, boot_id, &sequences);
-            }
-            Input::NotSent(..) => {}
-            Input::Connected(peer) => self.on_connected(peer, outbox),
-            Input::Supports(peer, level) => {
-                self.context.supported_levels.note(peer, level);
-                self.health.on_supports(peer, level, outbox);
-            }
-            Input::Contact(peer) => {
-                self.context.node.contact(peer);
-                self.checkpoints.receiving.on_contact(&self.context, peer);
-            }
-            Input::Propose { request, .. } | Input::Read { request }
-                if self.checkpoints.receiving.is_far_behind(&self.context) =>
-            {
-                self.context.invariants.taken += 1;
-                self.context.reply(outbox, request, Reply::CatchingUp);
-            }
-            Input::Propose { request, proposal } => {
-                self.context.invariants.taken += 1;
-                self.member_changes.readiness.note_write(&self.context);
-                self.space.admit(&mut self.context, request, proposal, outbox);
-            }
-            Input::Read { request } => {
-                self.context.invariants.taken += 1;
-                self.reads.push(request, self.context.deadline());
-            }
-            Input::Lease { request, lease, query } => {
-                self.context.invariants.taken += 1;
-                self.leases.renewals.push(request, lease, query, self.context.deadline());
-            }
-            Input::Persisted(ticket) => self.on_persisted(ticket),
-            Input::Fetched(fetch, entries) => self.on_fetched(fetch, entries),
-            Input::Defragment { request } => self.on_defragment(request),
-            Input::Resized { space, admitted_bytes_max } => {
-                self.context.limits.admitted_bytes_max = admitted_bytes_max;
-                self.space.resize(&mut self.context, space);
-            }
-            Input::DiskSpace(space) => self.on_disk_space(space),
-            Input::DiskProbed(took) => self.health.disk_speed.note(took),
-            Input::Following(vitals) => self.health.following = vitals,
-            Input::Declared(declared) => self.health.declared = declared,
-            Input::Stopping => self.on_stopping(outbox),
-            Input::Checkpoints(event) => self.on_checkpoint_event(event, outbox),
-            Input::Damaged(what) => self.checkpoints.on_damage(&self.context, what),
-            Input::ValuesRead(entry, values) => self.on_values_read(entry, values),
-            Input::ChunkRead(peer, chunk) => outbox.peers.push((peer, PeerMessage::Chunk(chunk))),
-            Input::Transfer { request, to } => self.on_transfer(request, to, outbox),
-            Input::Cancel(request) => _ = self.cancelled.insert(request),
-        }
-    }
-
-    fn on_stopping(&mut self, outbox: &mut Outbox) {
-        let findings = self.findings();
-        self.health.on_stopping(&mut self.context, findings, outbox);
-    }
-
-    fn on_defragment(&mut self, request: RequestId) {
-        self.context.invariants.taken += 1;
-        self.checkpoints.reclaiming.push(request);
-    }
-
-    fn on_persisted(&mut self, ticket: Ticket) {
-        self.context.node.persisted(ticket);
-        self.leases.durable.note_persisted(ticket);
-        self.health.on_persisted(ticket, self.context.now);
-    }
-
-    fn on_disk_space(&mut self, space: wal::Space) {
-        self.space.disk.note_space(space);
-        self.health.on_disk_space(self.context.now);
-    }
-
-    fn on_checkpoint_event(&mut self, event: CheckpointEvent, outbox: &mut Outbox) {
-        if let Some(received) = self.checkpoints.on_event(&mut self.context, event, outbox) {
-            self.install(received, outbox);
-        }
-    }
-
-    fn on_fetched(&mut self, fetch: Fetch, entries: Vec<Entry>) {
-        self.checkpoints.on_fetched(&self.context, fetch);
-        if let Some(entries) = self.fetches.admit(fetch, entries) {
-            self.context.node.fetched(fetch, entries);
-        }
-    }
-
-    fn tick(&mut self, outbox: &mut Outbox) {
-        self.context.now += 1;
-        self.context.node.tick();
-        self.context.proposals.tick();
-        for (request, reply) in self.context.proposals.take_expired(self.context.now) {
-            self.context.reply(outbox, request, reply);
-        }
-        for request in self.reads.take_expired(self.context.now) {
-            self.context.reply(outbox, request, Reply::TimedOut);
-        }
-        if let Some(transfer) =
-            self.transfer.take_if(|transfer| transfer.deadline <= self.context.now)
-        {
-            self.context.reply(outbox, transfer.request, Reply::TimedOut);
-        }
-        self.member_changes.readiness.tick(&self.context, &self.space, outbox);
-        self.member_changes.follow_list(&mut self.context, &self.leases, &self.health);
-        self.announce_standing(outbox);
-        self.member_changes.answer_requests(&mut self.context, outbox);
-        self.leases.tick(&mut self.context, outbox);
-        for (fetch, entries) in self.fetches.tick() {
-            self.context.node.fetched(fetch, entries);
-        }
-        self.checkpoints.tick(&mut self.context, outbox);
-        self.tick_values(outbox);
-        self.tend_archive();
-        self.space.tick(&mut self.context, &mut self.checkpoints, outbox);
-        let findings = self.findings();
-        self.health.tick(&mut self.context, findings, self.transfer.is_some(), outbox);
-    }
-
     fn findings(&self) -> Findings {
         Findings {
             disk: self.space.disk.level(),
@@ -452,136 +322,6 @@ impl Replica {
             has_checkpoint_failed: self.checkpoints.failure.is_some(),
             is_entry_blocked: self.is_entry_blocked(),
         }
-    }
-
-    fn announce_standing(&mut self, outbox: &mut Outbox) {
-        for peer in self.histories.tick(&mut self.context) {
-            outbox.peers.push((peer, PeerMessage::Standing(Box::new(self.standing(peer)))));
-        }
-    }
-
-    /// Returns the standing in the middle of a round, when the log may be ahead of the marks that
-    /// were last published.
-    fn standing(&mut self, peer: NodeId) -> Standing {
-        self.histories.note_logs(&mut self.context);
-        Standing::of(&self.read_state(), peer)
-    }
-
-    fn on_peer(&mut self, from: NodeId, message: PeerMessage, outbox: &mut Outbox) {
-        match message {
-            PeerMessage::Raft(message) if self.has_no_memory_for(&message) => {}
-            // Who speaks was settled when the stream was opened.
-            PeerMessage::Raft(message) if message.from == from => {
-                self.context.node.step(message);
-                self.leases.on_raft_message(&self.context, from);
-            }
-            PeerMessage::Raft(_) => {}
-            PeerMessage::Forward { term, proposals } => {
-                self.on_forward(from, term, proposals, outbox);
-            }
-            PeerMessage::Refused { boot_id, sequences } => {
-                self.context.proposals.refused(from, boot_id, &sequences);
-            }
-            PeerMessage::Offer(index) => {
-                let members = self.context.known_members();
-                self.checkpoints.receiving.on_offer(&self.context, (from, index), members, outbox);
-            }
-            PeerMessage::ChunkRequest(chunk) => {
-                self.checkpoints.on_chunk_request(&self.context, from, chunk, outbox)
-            }
-            PeerMessage::Chunk(chunk) => {
-                self.checkpoints.receiving.on_chunk(&self.context, from, chunk, outbox)
-            }
-            PeerMessage::Renew(renew) => self.leases.on_renew(&self.context, from, renew, outbox),
-            PeerMessage::Renewed(answer) => {
-                self.leases.on_renewed(&mut self.context, from, answer, outbox)
-            }
-            PeerMessage::LeaseAgesRequest(request) => self.leases.on_ages_request(from, request),
-            PeerMessage::LeaseAges(ages) => self.leases.on_ages(&self.context, from, &ages),
-            PeerMessage::Standing(theirs) => {
-                let own = self.standing(from);
-                self.histories.on_standing(&mut self.context, from, (own, &theirs), outbox);
-            }
-            PeerMessage::ReadinessRequest(request) => {
-                self.on_readiness_request(from, request, outbox)
-            }
-            PeerMessage::Readiness(readiness) => {
-                self.member_changes.readiness.on_response(from, readiness)
-            }
-            PeerMessage::Vitals(vitals) => self.health.on_vitals(&self.context, from, vitals),
-            PeerMessage::StateDigest(digest) => {
-                self.skip_unreadable((from, digest.checkpoint), outbox);
-                self.checkpoints.on_digest(&self.context, from, digest, outbox)
-            }
-        }
-    }
-
-    fn on_readiness_request(
-        &mut self,
-        from: NodeId,
-        request: ReadinessRequest,
-        outbox: &mut Outbox,
-    ) {
-        let Replica { context, checkpoints, space, member_changes, .. } = self;
-        space.note_demand(context, checkpoints, from, request);
-        let has_space = space.shortage(context, checkpoints).is_none();
-        member_changes.readiness.on_request(context, (from, request), has_space, outbox);
-    }
-
-    /// Handles a new connection. Writes on their way to a leader whose connection broke may be lost, and so
-    /// may their refusals. They are sent again: a leader tells by their numbers what it has decided about.
-    fn on_connected(&mut self, peer: NodeId, outbox: &mut Outbox) {
-        self.context.node.connected(peer);
-        self.histories.on_connected(peer);
-        self.member_changes.readiness.on_connected(peer);
-        self.resend(peer, outbox);
-    }
-
-    /// Sends what this leader was given and has not decided about, if it leads.
-    fn resend(&mut self, peer: NodeId, outbox: &mut Outbox) {
-        let Status { leader, term, .. } = self.status();
-        if leader == Some(peer) && peer != self.context.id {
-            let pending = self.context.proposals.resend(peer, term);
-            if !pending.is_empty() {
-                forward(peer, term, pending, self.context.limits.forward_bytes_max, outbox);
-            }
-        }
-    }
-
-    fn on_transfer(&mut self, request: RequestId, to: Option<NodeId>, outbox: &mut Outbox) {
-        self.context.invariants.taken += 1;
-        match self
-            .context
-            .node
-            .transfer(to.or_else(|| self.health.preferred_successor(&self.context)))
-        {
-            Ok(to) => {
-                let deadline = self.context.deadline();
-                let newer = Transfer { request, to, deadline };
-                if let Some(older) = self.transfer.replace(newer) {
-                    self.context.reply(outbox, older.request, Reply::TimedOut);
-                }
-            }
-            Err(refusal) => self.context.reply(outbox, request, Reply::TransferRefused(refusal)),
-        }
-    }
-
-    /// All at once: when a cluster hangs, thousands give up together.
-    fn cancel(&mut self) {
-        if self.cancelled.is_empty() {
-            return;
-        }
-        let before = self.waiting();
-        let cancelled = std::mem::take(&mut self.cancelled);
-        self.context.proposals.cancel(&cancelled);
-        self.reads.cancel(&cancelled);
-        self.checkpoints.reclaiming.cancel(&cancelled);
-        self.leases.renewals.cancel(&cancelled);
-        self.waiter.take_if(|waiter| cancelled.contains(&waiter.request));
-        self.after_sweep.retain(|(waiter, _)| !cancelled.contains(waiter));
-        self.member_changes.cancel(&cancelled);
-        self.transfer.take_if(|transfer| cancelled.contains(&transfer.request));
-        self.context.invariants.answered += (before - self.waiting()) as u64;
     }
 
     fn update_disk(&mut self) {
@@ -727,50 +467,6 @@ impl Replica {
             self.context.reply(outbox, request, Reply::OutcomeUnknown);
         }
         self.serve_reads(outbox);
-    }
-
-    fn publish(&mut self, outbox: &mut Outbox) {
-        let (state, contact) = (&self.context.state, self.context.leader_contact());
-        let now = (self.status(), state.revision(), state.is_sweeping(), contact);
-        if contact == LeaderContact::Present {
-            self.context.led_at = self.context.now;
-        }
-        self.histories.note_logs(&mut self.context);
-        if self.published == Some(now) && !self.context.has_news {
-            return;
-        }
-        self.published = Some(now);
-        self.context.has_news = false;
-        self.date_applied();
-        outbox.published = Some(self.read_state());
-    }
-
-    /// Returns the state as readers may see it now.
-    pub fn read_state(&self) -> ReadState {
-        let (state, whole) = (&self.context.state, self.context.state.whole_view());
-        ReadState {
-            view: whole.cloned().unwrap_or_else(|| state.view()),
-            is_view_whole: whole.is_some(),
-            partial_copy: state.cluster().following.partial.map(|_| Box::new(state.view())),
-            status: self.status(),
-            has_quorum: self.context.has_quorum(),
-            leader_contact: self.context.leader_contact(),
-            connected: Arc::clone(&self.histories.connected),
-            dated: self.time_records.dated,
-            disk: self.space.disk.level(),
-            shortage: self.space.shortage(&self.context, &self.checkpoints),
-            health: Arc::clone(&self.health.seen),
-            repair_waits_for_archive: self.archiving.repair_waits,
-            last_handover: self.health.last_handover,
-            is_pacing: self.health.pacing.is_active(),
-            exclusion: self.histories.exclusion,
-            cluster: Arc::clone(self.context.state.cluster()),
-            known_members: self.context.known_members().clone(),
-            membership: Arc::clone(&self.member_changes.counted),
-            // A replay may pass an earlier time at which this member was alone.
-            is_alone: self.context.node.is_alone_since(state.applied().index),
-            logs: self.logs(),
-        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Reads a running member's checkpoints and log for the backup archive.
 
-use crate::checkpoint::files::{manifest, read_data_file, read_unless_removed};
+use crate::checkpoint::files::manifest;
+use crate::checkpoint::files::reading::{read_data_file, read_unless_removed};
 use crate::disk::storage::{Storage, from_wal};
 use crate::state::feature_level::FeatureLevel;
 use crate::state::unsupported::Unsupported;

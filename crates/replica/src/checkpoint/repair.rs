@@ -5,7 +5,7 @@
 //! commit until a peer has received the corrupt data, so after a timeout the member also writes an
 //! earlier checkpoint, which the peer can fetch.
 
-use crate::checkpoint::files::data_file_in;
+use crate::checkpoint::files::names::data_file_in;
 use raft::Index;
 use std::collections::{BTreeMap, BTreeSet};
 

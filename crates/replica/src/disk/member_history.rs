@@ -1,7 +1,7 @@
 //! The history of the member list, read from a member's newest manifest and its log. It replaces a
 //! list that was stored beside them and is lost.
 
-use crate::checkpoint::files::newest_readable_manifest;
+use crate::checkpoint::files::reading::newest_readable_manifest;
 use crate::disk::storage::{entry_id, from_wal, options_after};
 use crate::state::cluster::ClusterState;
 use crate::state::cluster::members::{Member, Members};

@@ -1,7 +1,8 @@
 //! The scrubber: it reads everything that a member would need at its next start, so that damage is found while
 //! the other members still have what it took.
 
-use crate::checkpoint::files::{FileCheck, KEPT, check_file, in_file, missing, newest_files};
+use crate::checkpoint::files::reading::{check_file, newest_files};
+use crate::checkpoint::files::{FileCheck, KEPT, in_file, missing};
 use crate::disk::storage::Storage;
 use std::collections::VecDeque;
 use std::io;

@@ -1,8 +1,9 @@
 //! Writes blocks to new data files: first the records of all, then their separate values.
 
+use crate::checkpoint::files::CheckpointFiles;
 use crate::checkpoint::files::loader::malformed;
+use crate::checkpoint::files::names::{UNFINISHED, data_name};
 use crate::checkpoint::files::value_files::digest_of_blocks;
-use crate::checkpoint::files::{CheckpointFiles, UNFINISHED, data_name};
 use crate::checkpoint::work::Pace;
 use bytes::Bytes;
 use std::io;

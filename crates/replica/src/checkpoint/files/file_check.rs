@@ -6,10 +6,9 @@
 //! checksum table of a data file and no batch of the log. The [`Scrubber`](crate::Scrubber) verifies
 //! those.
 
-use crate::checkpoint::files::{
-    CheckpointFiles, damaged, data_name, in_file, lacks_checkpoint_from, manifest, missing,
-    read_unless_removed,
-};
+use crate::checkpoint::files::names::{data_name, lacks_checkpoint_from};
+use crate::checkpoint::files::reading::read_unless_removed;
+use crate::checkpoint::files::{CheckpointFiles, damaged, in_file, manifest, missing};
 use crate::checkpoint::work::Pace;
 use raft::Index;
 use std::collections::BTreeSet;

@@ -1,8 +1,8 @@
 //! Makes another member's checkpoint fit on the disk and into memory, or finds that it cannot.
 
-use crate::checkpoint::files::{
-    CheckpointFiles, OBSOLETE, data_name, manifest, newest_readable_manifest,
-};
+use crate::checkpoint::files::names::{OBSOLETE, data_name};
+use crate::checkpoint::files::reading::newest_readable_manifest;
+use crate::checkpoint::files::{CheckpointFiles, manifest};
 use crate::checkpoint::work::Misfit;
 use std::collections::BTreeSet;
 use std::io;

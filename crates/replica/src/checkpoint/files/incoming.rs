@@ -8,10 +8,10 @@
 use crate::checkpoint::chunk::{Chunk, ChunkId};
 use crate::checkpoint::files::file_check::content_id;
 use crate::checkpoint::files::loader::load;
+use crate::checkpoint::files::names::{ARRIVING, data_name};
+use crate::checkpoint::files::reading::{newest_files, read_unless_removed};
 use crate::checkpoint::files::value_files::check_blocks;
-use crate::checkpoint::files::{
-    CheckpointFiles, damaged, data_name, in_file, manifest, newest_files, read_unless_removed,
-};
+use crate::checkpoint::files::{CheckpointFiles, damaged, in_file, manifest};
 use crate::checkpoint::work::{CheckpointEvent, Misfit, Pace};
 use raft::Index;
 use std::collections::{BTreeSet, VecDeque};
@@ -34,9 +34,6 @@ const CHUNKS_AHEAD: usize = 2;
 const MANIFEST_BYTES_MAX: u64 = 4 << 30;
 /// Chunks begin at multiples of this in their file, and end there.
 const ALIGNMENT: usize = 4096;
-/// Name of the file that is arriving.
-pub(super) const ARRIVING: &str = "arriving.tmp";
-
 /// A checkpoint that is on its way here.
 pub(super) struct Incoming {
     pub(super) checkpoint: Index,

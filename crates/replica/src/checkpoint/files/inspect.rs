@@ -1,7 +1,9 @@
 //! Looking at checkpoints without changing them, damaged or not.
 
+use crate::checkpoint::files::manifest;
+use crate::checkpoint::files::names::data_name;
+use crate::checkpoint::files::reading::{check_file, newest_readable_manifest};
 use crate::checkpoint::files::value_files::stored_versions;
-use crate::checkpoint::files::{check_file, data_name, manifest, newest_readable_manifest};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

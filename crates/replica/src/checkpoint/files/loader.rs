@@ -1,7 +1,8 @@
 //! Makes the state of a checkpoint from its manifest and the contents of its data files.
 
+use crate::checkpoint::files::names::data_name;
 use crate::checkpoint::files::value_files::{ValueFiles, read_blocks};
-use crate::checkpoint::files::{damaged, data_name, in_file, manifest};
+use crate::checkpoint::files::{damaged, in_file, manifest};
 use crate::checkpoint::work::{Progress, RestoredState};
 use crate::state::cluster::ClusterState;
 use crate::state::machine::StateMachine;

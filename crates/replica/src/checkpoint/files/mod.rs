@@ -11,7 +11,9 @@ mod inspect;
 pub(crate) mod loader;
 mod logged_values;
 pub(crate) mod manifest;
+pub(crate) mod names;
 pub(crate) mod pieces;
+pub(crate) mod reading;
 mod value_files;
 mod write;
 
@@ -19,11 +21,16 @@ pub use file_check::FileCheck;
 pub use fitting::memory_of_newest;
 pub(crate) use incoming::read_chunk;
 pub use inspect::{CorruptValues, corrupt_values, inspect_checkpoints};
+pub use names::is_checkpoint_file;
 
 use crate::checkpoint::digests::{Divergence, Verdict};
 use crate::checkpoint::files::block_files::Purpose;
-use crate::checkpoint::files::incoming::{ARRIVING, Incoming};
+use crate::checkpoint::files::incoming::Incoming;
 use crate::checkpoint::files::loader::load;
+use crate::checkpoint::files::names::{
+    ARRIVING, DATA_SUFFIX, OBSOLETE, OUTVOTED, SET_ASIDE, UNFINISHED, data_name, data_names,
+    is_numbered, is_set_aside,
+};
 use crate::checkpoint::files::value_files::{ValueFiles, check_blocks};
 use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, Pace, Progress, RestoredState};
 use bytes::Bytes;
@@ -32,21 +39,9 @@ use raft::{Index, LogBase};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
-use wal::{
-    CheckedWriter, ContentId, Disk, DiskFile, is_damage, read_checked_file, read_checked_once,
-};
-use wire::checkpoint::{DataFile, Manifest};
+use wal::{CheckedWriter, Disk, is_damage, read_checked_file};
+use wire::checkpoint::Manifest;
 
-const DATA_SUFFIX: &str = ".data";
-/// Added to the name of a manifest that a start could not use.
-const SET_ASIDE: &str = ".damaged";
-/// Names of files that are being written.
-const UNFINISHED: [&str; 3] = ["checkpoint.tmp", "data.tmp", ARRIVING];
-/// Name of an empty file that is there from when a majority contradicts the member's state until its log has begun anew.
-const OUTVOTED: &str = "OUTVOTED";
-/// Name of an empty file that is there from when a member removes its checkpoints to make space for a
-/// peer's, until it has a checkpoint or a new log.
-const OBSOLETE: &str = "OBSOLETE";
 /// Number of checkpoints that are kept.
 pub(crate) const KEPT: usize = 2;
 
@@ -370,133 +365,6 @@ impl<D: Disk> CheckpointFiles<D> {
     }
 }
 
-/// Reads a data file that a manifest names, and returns its content as a part of `buffer`.
-pub(crate) fn read_data_file<'a, D: Disk>(
-    disk: &D,
-    file: &DataFile,
-    buffer: &'a mut Vec<u8>,
-) -> io::Result<&'a [u8]> {
-    let name = data_name(file.digest);
-    let content = read_unless_removed(disk, &name, |opened| {
-        // Or the system would find memory for everything twice.
-        read_checked_once(opened, buffer).inspect(|_| opened.forget_cached())
-    });
-    match content {
-        Ok((id, content)) if id == (ContentId { digest: file.digest, len: file.len }) => {
-            Ok(content)
-        }
-        Ok(_) => Err(damaged("the content does not match the digest in the file name")),
-        Err(error) => Err(error),
-    }
-    .map_err(|error| in_file(&name, &error))
-}
-
-/// Returns the names of the files of the newest `checkpoints`, as far as there are so many.
-///
-/// # Errors
-/// The disk's, or that one of their manifests is damaged.
-pub(crate) fn newest_files<D: Disk>(disk: &D, checkpoints: usize) -> io::Result<BTreeSet<String>> {
-    let mut manifests = disk.names()?;
-    manifests.retain(|name| manifest::is_name(name));
-    manifests.sort_unstable();
-    let (mut files, mut buffer) = (BTreeSet::new(), Vec::new());
-    for name in manifests.into_iter().rev().take(checkpoints) {
-        let read = read_unless_removed(disk, &name, |file| read_checked_file(file, &mut buffer));
-        let manifest = match read.and_then(|_| manifest::decode(&buffer)) {
-            // A later one has taken its place just now.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            read => read.map_err(|error| in_file(&name, &error))?,
-        };
-        files.extend(data_names(&manifest).chain([name]));
-    }
-    Ok(files)
-}
-
-/// Returns whether none of these files is the manifest of this entry or a later one. An outvoted or obsolete member has removed them itself.
-fn lacks_checkpoint_from(index: Index, names: &[String]) -> bool {
-    let oldest = manifest::name(index);
-    !names.iter().any(|name| is_marker(name) || manifest::is_name(name) && *name >= oldest)
-}
-
-/// Reads a file of a checkpoint from the disk, not from the system's memory, and leaves its content in `buffer`.
-///
-/// # Errors
-/// The disk's, or damage. A data file that has the content of another one is damaged.
-pub(crate) fn check_file<D: Disk>(
-    disk: &D,
-    name: &str,
-    buffer: &mut Vec<u8>,
-) -> io::Result<ContentId> {
-    let content = read_unless_removed(disk, name, |file| {
-        file.forget_cached();
-        read_checked_file(file, buffer).inspect(|_| file.forget_cached())
-    })?;
-    let is_named_so = !name.ends_with(DATA_SUFFIX) || name == data_name(content.digest);
-    if is_named_so {
-        Ok(content)
-    } else {
-        Err(damaged("the content does not match the digest in the file name"))
-    }
-}
-
-/// Reads a file that another thread may remove. It becomes shorter then: that is no damage, the file is not found.
-pub(crate) fn read_unless_removed<D: Disk, T>(
-    disk: &D,
-    name: &str,
-    read: impl FnOnce(&D::File) -> io::Result<T>,
-) -> io::Result<T> {
-    let read = read(&disk.open(name)?);
-    disk.open(name).and(read)
-}
-
-/// Returns the newest manifest of this cluster that can be read, even if it was set aside or its
-/// data files are corrupt.
-pub(crate) fn newest_readable_manifest<D: Disk>(
-    disk: &D,
-    cluster: u64,
-) -> io::Result<Option<(LogBase, Manifest)>> {
-    let mut names = disk.names()?;
-    names.retain(|name| manifest::is_name(name) || is_set_aside(name));
-    names.sort_unstable();
-    let mut buffer = Vec::new();
-    let newest = names.iter().rev().find_map(|name| {
-        read_checked_file(&disk.open(name).ok()?, &mut buffer).ok()?;
-        manifest::decode_own(&buffer, cluster).ok()
-    });
-    Ok(newest.map(|manifest| (manifest::base(&manifest), manifest)))
-}
-
-/// Returns whether a file with this name is read, replaced or removed as part of a checkpoint.
-pub fn is_checkpoint_file(name: &str) -> bool {
-    manifest::is_name(name)
-        || is_set_aside(name)
-        || is_numbered(name, DATA_SUFFIX)
-        || UNFINISHED.contains(&name)
-        || is_marker(name)
-}
-
-fn is_marker(name: &str) -> bool {
-    [OUTVOTED, OBSOLETE].contains(&name)
-}
-
-/// Returns whether a name is 16 hexadecimal digits and `suffix`. Other files are not a member's.
-fn is_numbered(name: &str, suffix: &str) -> bool {
-    let is_digit = |byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
-    name.strip_suffix(suffix).is_some_and(|stem| stem.len() == 16 && stem.bytes().all(is_digit))
-}
-
-fn is_set_aside(name: &str) -> bool {
-    name.strip_suffix(SET_ASIDE).is_some_and(manifest::is_name)
-}
-
-fn data_names(manifest: &Manifest) -> impl Iterator<Item = String> {
-    manifest.files.iter().map(|file| data_name(file.digest))
-}
-
-fn data_name(digest: u64) -> String {
-    format!("{digest:016x}{DATA_SUFFIX}")
-}
-
 /// Adds the name of the file to an error, which says as before whether it is damage.
 pub(crate) fn in_file(name: &str, error: &io::Error) -> io::Error {
     let kind = if is_damage(error) && !wal::is_inaccessible(error) {
@@ -507,12 +375,6 @@ pub(crate) fn in_file(name: &str, error: &io::Error) -> io::Error {
     let is_denied = kind == io::ErrorKind::PermissionDenied && error.raw_os_error().is_some();
     let advice = if is_denied { "; first check the file's owner and mode" } else { "" };
     io::Error::new(kind, format!("{name}: {error}{advice}"))
-}
-
-/// Returns the digest of the first data file that a line names, as [`in_file`] and [`missing`] do.
-pub(crate) fn data_file_in(line: &str) -> Option<u64> {
-    let name = line.split([' ', ':']).find(|word| is_numbered(word, DATA_SUFFIX))?;
-    u64::from_str_radix(name.strip_suffix(DATA_SUFFIX)?, 16).ok()
 }
 
 /// Returns the error for a required file that does not exist.
@@ -533,17 +395,6 @@ mod tests {
     fn a_sector_that_the_disk_gives_no_more_is_damage_in_a_file_too() {
         let error = in_file("a file", &io::Error::from_raw_os_error(5));
         assert!(is_damage(&error) && error.to_string().starts_with("a file: "), "{error}");
-    }
-
-    #[test]
-    fn a_file_that_is_removed_while_it_is_read_is_not_damaged() {
-        let disk = MemoryDisk::default();
-        disk.create("file").unwrap();
-        let read = |file: &_| read_checked_file(file, &mut Vec::new());
-        assert!(is_damage(&read_unless_removed(&disk, "file", read).unwrap_err()));
-        let removed = |file: &_| disk.remove("file").and_then(|()| read(file));
-        let error = read_unless_removed(&disk, "file", removed).unwrap_err();
-        assert_eq!(error.kind(), io::ErrorKind::NotFound);
     }
 
     #[test]

@@ -1,9 +1,11 @@
 //! Checkpoint files as pieces: reading them for another member, and
 //! completing a checkpoint with them.
 
-use crate::checkpoint::files::incoming::{ARRIVING, CHUNK_BYTES_MAX};
+use crate::checkpoint::files::incoming::CHUNK_BYTES_MAX;
+use crate::checkpoint::files::manifest;
+use crate::checkpoint::files::names::{ARRIVING, OBSOLETE, OUTVOTED, SET_ASIDE, data_name};
+use crate::checkpoint::files::reading::check_file;
 use crate::checkpoint::files::value_files::check_blocks;
-use crate::checkpoint::files::{OBSOLETE, OUTVOTED, SET_ASIDE, check_file, data_name, manifest};
 use crate::disk::pieces::source::{Report, Source};
 use prost::Message as _;
 use raft::{Index, LogBase};

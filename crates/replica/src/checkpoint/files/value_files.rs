@@ -1,8 +1,8 @@
 //! The data files that have separate values, as the store reads them.
 
-use crate::checkpoint::files::{
-    check_file, damaged, data_name, in_file, read_data_file, read_unless_removed,
-};
+use crate::checkpoint::files::names::data_name;
+use crate::checkpoint::files::reading::{check_file, read_data_file, read_unless_removed};
+use crate::checkpoint::files::{damaged, in_file};
 use hash64::Hasher;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -3,8 +3,10 @@
 use crate::checkpoint::digests::{Divergence, StateDigest, Verdict};
 use crate::checkpoint::files::block_files::{Abort, NewFiles, Purpose, stored_len};
 use crate::checkpoint::files::file_check::{check_data_file, content_id};
+use crate::checkpoint::files::names::data_name;
+use crate::checkpoint::files::reading::check_file;
 use crate::checkpoint::files::value_files::read_blocks;
-use crate::checkpoint::files::{CheckpointFiles, check_file, damaged, data_name, manifest};
+use crate::checkpoint::files::{CheckpointFiles, damaged, manifest};
 use crate::checkpoint::work::{CheckpointEvent, Pace, Written};
 use crate::state::feature_level::FeatureLevel;
 use crate::state::frozen::FrozenState;
