@@ -2,11 +2,13 @@
 
 use super::{Replica, Transfer};
 use crate::checkpoint::work::CheckpointEvent;
+use crate::config::SpaceLimits;
 use crate::input::Input;
 use crate::outbox::Outbox;
 use crate::peer::message::PeerMessage;
 use crate::reply::{Reply, RequestId};
 use crate::requests::forwards::forward;
+use crate::state::feature_level::FeatureLevel;
 use raft::{Entry, Fetch, NodeId, Status, Ticket};
 use wire::peer::ReadinessRequest;
 
@@ -28,10 +30,7 @@ impl Replica {
             }
             Input::NotSent(..) => {}
             Input::Connected(peer) => self.on_connected(peer, outbox),
-            Input::Supports(peer, level) => {
-                self.context.supported_levels.note(peer, level);
-                self.health.on_supports(peer, level, outbox);
-            }
+            Input::Supports(peer, level) => self.on_supports(peer, level, outbox),
             Input::Contact(peer) => {
                 self.context.node.contact(peer);
                 self.checkpoints.receiving.on_contact(&self.context, peer);
@@ -58,10 +57,7 @@ impl Replica {
             Input::Persisted(ticket) => self.on_persisted(ticket),
             Input::Fetched(fetch, entries) => self.on_fetched(fetch, entries),
             Input::Defragment { request } => self.on_defragment(request),
-            Input::Resized { space, admitted_bytes_max } => {
-                self.context.limits.admitted_bytes_max = admitted_bytes_max;
-                self.space.resize(&mut self.context, space);
-            }
+            Input::Resized { space, admitted_bytes_max } => self.resize(space, admitted_bytes_max),
             Input::DiskSpace(space) => self.on_disk_space(space),
             Input::DiskProbed(took) => self.health.disk_speed.note(took),
             Input::Following(vitals) => self.health.following = vitals,
@@ -74,6 +70,16 @@ impl Replica {
             Input::Transfer { request, to } => self.on_transfer(request, to, outbox),
             Input::Cancel(request) => _ = self.cancelled.insert(request),
         }
+    }
+
+    fn on_supports(&mut self, peer: NodeId, level: FeatureLevel, outbox: &mut Outbox) {
+        self.context.supported_levels.note(peer, level);
+        self.health.on_supports(peer, level, outbox);
+    }
+
+    fn resize(&mut self, space: SpaceLimits, admitted_bytes_max: usize) {
+        self.context.limits.admitted_bytes_max = admitted_bytes_max;
+        self.space.resize(&mut self.context, space);
     }
 
     fn on_stopping(&mut self, outbox: &mut Outbox) {
