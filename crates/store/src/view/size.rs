@@ -25,7 +25,7 @@ impl View {
         self.history.bytes() + self.tree.separator_bytes()
     }
 
-    /// Returns about how much memory the store takes without its [`Cache`], in bytes.
+    /// Returns about how much memory the store takes without its [`values::Cache`], in bytes.
     pub fn memory(&self) -> u64 {
         let sizes = self.history.sizes();
         self.size() - sizes.separate_bytes.saturating_sub(SEPARATE_OVERHEAD * sizes.separate)

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use wal::{Disk, EntryId, Identity, Lockable, Options, Recovered, Wal, WalError};
 
 /// The kinds of entries on disk that consensus starts from: no-ops with their marks, admissions and
-/// memberships ([`EntryKind::number`]).
+/// memberships ([`raft::EntryKind::number`]).
 const KINDS_OF_CONSENSUS: &[u8] = &[NOOP, ADMISSION, 3];
 const NOOP: u8 = 0;
 const ADMISSION: u8 = 2;
