@@ -26,19 +26,23 @@ pub const FUNCTION_LINES_MAX: usize = 60;
 /// The words in the comment above a function that has a reason to be longer.
 pub const LONG_BECAUSE: &str = "Long because";
 
+/// The folders of the workspace's crates.
+const CODE_FOLDERS: &[&str] = &["crates", "support", "tools", "xtask"];
+
 /// The root of the workspace.
 pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is in the workspace").into()
 }
 
-/// All files below `crates` and `xtask` with this ending.
+/// All files of the workspace's crates with this ending.
 pub fn sources(ending: &str) -> Vec<Source> {
-    below(&["crates", "xtask"], ending)
+    below(CODE_FOLDERS, ending)
 }
 
 /// All text that people write: sources, scripts, patches and documents.
 pub fn texts() -> Vec<Source> {
-    let mut found = below(&[".ci", ".github", "crates", "docs", "packaging", "tests", "xtask"], "");
+    let mut found =
+        below(&[CODE_FOLDERS, &[".ci", ".github", "docs", "packaging", "tests"]].concat(), "");
     for name in ["ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "README.md", "SECURITY.md"] {
         let text = std::fs::read_to_string(root().join(name)).expect("a document of the project");
         found.push(Source { path: name.into(), lines: text.lines().map(str::to_string).collect() });

@@ -113,11 +113,11 @@ fn import_cycle_through_a_folder_is_found() {
 fn what_must_be_deterministic_has_lints_for_it() {
     let banned = ["HashMap", "HashSet", "RandomState", "Instant", "SystemTime", "thread::sleep"];
     let mut found = Vec::new();
-    for krate in ["raft", "store", "replica", "watchers", "sim"] {
-        let lints = root().join("crates").join(krate).join("clippy.toml");
+    for krate in ["crates/raft", "crates/store", "crates/replica", "crates/watchers", "tools/sim"] {
+        let lints = root().join(krate).join("clippy.toml");
         let lints = std::fs::read_to_string(lints).unwrap_or_default();
         let missing = banned.iter().filter(|name| !lints.contains(&format!("::{name}\"")));
-        found.extend(missing.map(|name| format!("crates/{krate}/clippy.toml allows {name}")));
+        found.extend(missing.map(|name| format!("{krate}/clippy.toml allows {name}")));
     }
     none(found, "the same inputs give the same outputs: time and random numbers are passed in");
 }

@@ -36,7 +36,7 @@ const INTERNAL_FILES: &[&str] = &["log.proto", "checkpoint.proto", "peer.proto",
 
 /// The files whose services the JSON gateway serves, and the file that receives their descriptors.
 const GATEWAY_FILES: &[&str] = &["rpc.proto", "lock.proto", "election.proto", "members.proto", "monitor.proto", "keys.proto", "sharing.proto", "follow.proto"];
-const DESCRIPTORS: &str = "../proto-json/src/descriptors.bin";
+const DESCRIPTORS: &str = "../../support/proto-json/src/descriptors.bin";
 
 /// Names that the conversion of etcd's field names to Rust's makes unreadable, and paths that assume
 /// a nested module for each part of a package's name.

@@ -150,7 +150,7 @@ fn random_requests_get_etcds_responses() {
     block_on(async {
         let (seed, mut sides) = (seed("conformance::gateway"), both().await);
         let pool = DescriptorPool::decode(
-            &include_bytes!("../../../../proto-json/src/descriptors.bin")[..],
+            &include_bytes!("../../../../../support/proto-json/src/descriptors.bin")[..],
         );
         let services = pool.unwrap().services().collect::<Vec<_>>();
         let rpcs: Vec<_> = services.iter().flat_map(|service| service.methods()).collect();

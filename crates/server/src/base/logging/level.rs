@@ -65,8 +65,9 @@ mod tests {
 
     #[test]
     fn every_crate_that_can_log_is_listed() {
-        let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").read_dir().unwrap();
-        let mut logging: Vec<_> = crates
+        let folder = |name| Path::new(env!("CARGO_MANIFEST_DIR")).join(name).read_dir().unwrap();
+        let mut logging: Vec<_> = folder("..")
+            .chain(folder("../../support"))
             .map(|entry| entry.unwrap().path())
             .filter(|path| {
                 let manifest = std::fs::read_to_string(path.join("Cargo.toml")).unwrap_or_default();

@@ -81,7 +81,7 @@ impl std::fmt::Display for Test {
 
 /// Returns the selected bugs, grouped by check and file because that keeps the rebuilds small.
 pub(crate) fn chosen(root: &Path, names: &[String]) -> Result<Vec<Bug>> {
-    let folder = root.join("crates/sim/planted");
+    let folder = root.join("tools/sim/planted");
     let in_folder = |error: std::io::Error| format!("{}: {error}", folder.display());
     let mut bugs = Vec::new();
     for entry in fs::read_dir(&folder).map_err(in_folder)? {
@@ -113,7 +113,7 @@ fn select(all: &[&str], names: &[String]) -> Result<BTreeSet<String>> {
             these = found(&|one| one.contains(name.as_str()));
         }
         if these.is_empty() {
-            return Err(format!("no patch in crates/sim/planted matches `{name}`"));
+            return Err(format!("no patch in tools/sim/planted matches `{name}`"));
         }
         wanted.extend(these);
     }
@@ -152,7 +152,7 @@ mod tests {
         let bugs = chosen(&root().unwrap(), &[]).unwrap();
         assert!(bugs.len() >= 60);
         for Bug { name, file, .. } in bugs {
-            assert!(file.contains("/src/") && !file.starts_with("crates/sim/"), "{name}: {file}");
+            assert!(file.contains("/src/") && !file.starts_with("tools/sim/"), "{name}: {file}");
         }
     }
 

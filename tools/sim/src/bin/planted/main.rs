@@ -1,6 +1,6 @@
 //! `planted`: plants known bugs one at a time, and verifies that each one is caught.
 //!
-//! `crates/sim/planted` holds one patch for each safety or liveness rule; [`bugs`] describes their
+//! `tools/sim/planted` holds one patch for each safety or liveness rule; [`bugs`] describes their
 //! format. Each patch is applied to a copy of the last commit, so the checkout is never modified.
 //! The copy (`tree`), its build and the output of every check (`logs`) are in `target/planted`.
 
