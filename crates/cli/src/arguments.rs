@@ -28,7 +28,7 @@ pub use users::{AuthCommand, KeyRange, NewUser, RoleCommand, UserCommand};
 use std::time::Duration;
 
 use clap::builder::BoolishValueParser;
-use clap::{Arg, ArgAction, Args, Parser, Subcommand};
+use clap::{Arg, ArgAction, Args, Subcommand};
 
 /// Flags of every command.
 #[derive(Args, Clone, Debug)]

@@ -19,7 +19,6 @@ use proto::authpb::{self, permission};
 use proto::etcdserverpb as pb;
 use replica::{Action, Actor, Auth, AuthRefusal, Input, Permission, ROOT, Reply, RequestKind};
 use std::sync::Arc;
-use std::time::Instant;
 use tonic::Status;
 use tracing::{info, warn};
 use wire::log::AuthChange;

@@ -8,7 +8,6 @@ use archive::{Bound, Health, Task, UploadStatus, format_time};
 use proto::backup as pb;
 use replica::{Action, Actor, FeatureLevel, TimeSample};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use tonic::Status;
 
 /// The candidates for a time that an error names. Clients limit the length of its text.

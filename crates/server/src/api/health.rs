@@ -9,7 +9,6 @@ use crate::rpc::call::{Requests, Responses, decode};
 use proto::health as pb;
 use proto::health::health_check_response::ServingStatus;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use tonic::Status;
 
 const READINESS: &str = "readiness";

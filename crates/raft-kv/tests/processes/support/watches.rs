@@ -17,7 +17,6 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::time::{timeout, timeout_at};
 use tonic::Streaming;
 
-use super::cluster::Kind;
 use super::comparison::{decode, masked, unequal};
 use super::kv::{Connection, get_request};
 
@@ -30,7 +29,6 @@ const NO_WATCHER: i64 = -1;
 
 /// One client's stream of watchers.
 struct Stream {
-    kind: Kind,
     requests: UnboundedSender<Bytes>,
     responses: Streaming<Bytes>,
     /// The events of each watcher that were not compared yet.
@@ -46,14 +44,14 @@ struct Stream {
 impl Stream {
     /// Opens a stream. The first request is sent at once: before there is something to answer no server answers. The stream has
     /// a connection of its own: what is not read yet fills that up.
-    async fn open(kind: Kind, endpoint: &str, first: &pb::WatchRequest) -> Stream {
+    async fn open(endpoint: &str, first: &pb::WatchRequest) -> Stream {
         let server = Connection::new(endpoint, LIMIT);
         let (requests, messages) = unbounded_channel();
         requests.send(first.encode_to_vec().into()).unwrap();
         let responses = server.stream("/etcdserverpb.Watch/Watch", messages).await.unwrap();
         let (told, reached) = (BTreeMap::new(), BTreeMap::new());
         let fragments = Vec::new();
-        Stream { kind, requests, responses, told, reached, fragmented: None, fragments }
+        Stream { requests, responses, told, reached, fragmented: None, fragments }
     }
 
     fn send(&self, request: &pb::WatchRequest) {
@@ -156,8 +154,8 @@ impl Pair {
         let first = create(first);
         let mut pair = Pair {
             member: Connection::new(ours, LIMIT),
-            ours: Stream::open(Kind::under_test(), ours, &first).await,
-            theirs: Stream::open(Kind::Etcd, theirs, &first).await,
+            ours: Stream::open(ours, &first).await,
+            theirs: Stream::open(theirs, &first).await,
             starts: BTreeMap::new(),
             from_compacted: BTreeSet::new(),
             new_with_prev: BTreeSet::new(),

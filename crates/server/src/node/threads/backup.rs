@@ -11,7 +11,6 @@ use replica::{BackupSource, Input, NodeEvent, ReadState};
 use std::cell::Cell;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use std::{fs, io};
