@@ -71,7 +71,8 @@ impl Following {
             Some(ref attach) if !self.attach(attach, store, auth) => return false,
             Some(_) => {}
         }
-        if had_taken_over && start.attach.is_some() {
+        // A cluster that has never followed has no attempts yet, and the id 0 is that of an operator's fence.
+        if had_taken_over && first_attempt != 0 && start.attach.is_some() {
             // As primary it fenced its rivals with the id of the next attempt. Such a fence may still
             // arrive at the new source, and is lifted only if that attempt counts as given up.
             (self.0.first_attempt, self.0.attempts) = (first_attempt, self.attempts + 1);
@@ -122,5 +123,25 @@ impl Following {
         self.0.jumps += 1;
         self.become_primary();
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use wire::log::Attach;
+
+    #[test]
+    fn following_after_a_takeover_gives_up_its_fence_but_never_the_operators() {
+        for (first_attempt, given_up) in [(0, vec![]), (7, vec![7])] {
+            let (phase, mut store) = (Phase::Fenced.into(), Store::new());
+            let state =
+                pb::Following { phase, first_attempt, was_source_lost: true, ..Default::default() };
+            let attach =
+                Some(Attach { source: 1, revision: store.revision().0, first_attempt: 20 });
+            let (mut following, start) = (Following(state), Start { attach, ..Start::default() });
+            assert!(following.start(&start, &mut store, &Auth::default()));
+            assert_eq!(Vec::from_iter((0..30).filter(|id| following.has_given_up(*id))), given_up);
+        }
     }
 }
