@@ -8,8 +8,7 @@
 //!
 //! **Never**: does IO, or knows HTTP.
 
-mod duplicates;
-mod line_breaks;
+mod fields;
 mod rpc;
 mod splitter;
 mod writer;

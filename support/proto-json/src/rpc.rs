@@ -1,12 +1,10 @@
 //! The message types of an RPC, and the conversion of its requests.
 
-use crate::duplicates::NoDuplicates;
-use crate::line_breaks;
+use crate::fields;
 use prost::Message as _;
 use prost_reflect::{
     DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, MethodDescriptor,
 };
-use serde::de::DeserializeSeed as _;
 use serde_json::Deserializer;
 use std::sync::LazyLock;
 
@@ -43,25 +41,12 @@ impl Rpc {
     /// When the JSON is malformed, repeats a field, or has a value of the wrong type.
     pub fn request_from_json(&self, json: &[u8]) -> serde_json::Result<Vec<u8>> {
         let options = DeserializeOptions::new().deny_unknown_fields(false);
-        let mut parser = Deserializer::from_slice(json);
+        let (json, checked) = fields::prepare(json, self.0.input());
+        let mut parser = Deserializer::from_slice(&json);
         let message =
-            match DynamicMessage::deserialize_with_options(self.0.input(), &mut parser, &options) {
-                Ok(message) => parser.end().map(|()| message)?,
-                // The first error has the position.
-                Err(error) => self.without_line_breaks(json, &options).ok_or(error)?,
-            };
-        NoDuplicates(self.0.input()).deserialize(&mut Deserializer::from_slice(json))?;
+            DynamicMessage::deserialize_with_options(self.0.input(), &mut parser, &options)?;
+        parser.end().and(checked)?;
         Ok(message.encode_to_vec())
-    }
-
-    fn without_line_breaks(
-        &self,
-        json: &[u8],
-        options: &DeserializeOptions,
-    ) -> Option<DynamicMessage> {
-        let mut value = serde_json::from_slice(json).ok()?;
-        line_breaks::remove(&mut value, &self.0.input());
-        DynamicMessage::deserialize_with_options(self.0.input(), value, options).ok()
     }
 
     pub(crate) fn response(&self) -> MessageDescriptor {
@@ -108,6 +93,8 @@ mod tests {
         ] {
             assert!(range(json).is_err(), "{json}");
         }
+        let error = range(r#"{"key":"YQ==\n","limit":"x"}"#).unwrap_err().to_string();
+        assert!(!error.contains("base64"), "{error}");
         let txn = Rpc::find("/etcdserverpb.KV/Txn").unwrap();
         let json = br#"{"success":[{},{"request_put":{"lease":1,"lease":2}}]}"#;
         let error = txn.request_from_json(json).unwrap_err().to_string();
