@@ -42,8 +42,8 @@ struct Loaded {
 }
 
 impl Tls {
-    /// Creates settings without a client certificate that trust the system's CA bundle: the file
-    /// named by `SSL_CERT_FILE`, or else the one at the usual path on Linux, BSD or macOS.
+    /// Creates settings without a client certificate that trust the system's CAs: the file named by
+    /// `SSL_CERT_FILE`, or else the bundle and the directories at the usual paths on Linux, BSD or macOS.
     pub fn new() -> Tls {
         Tls::default()
     }
