@@ -14,7 +14,7 @@ pub(super) struct Rpc {
     /// The paths below `/v3/` at which the JSON gateway serves it.
     pub(super) gateway: &'static [&'static str],
     pub(super) traits: RpcTraits,
-    /// Its scope, unless that is its service's.
+    /// The scope, if it differs from the service's.
     pub(super) scope: Option<Scope>,
     handler: Handler,
 }

@@ -31,7 +31,7 @@ struct Watched {
 struct Client {
     id: StreamId,
     watched: BTreeMap<i64, Watched>,
-    /// Watchers that a compaction has cancelled, and the client has not.
+    /// The last watchers that a compaction has cancelled, and the client has not.
     compacted: Vec<i64>,
     /// Whether it takes responses now.
     reads: bool,
@@ -167,6 +167,7 @@ impl World {
             return;
         }
         assert!(request.watch_id == 0 || answer.watch_id == request.watch_id && !is_taken);
+        self.clients[client].compacted.retain(|id| *id != answer.watch_id);
         let from = if start_revision == 0 { revision + 1 } else { start_revision };
         let compacted = self.model.compacted();
         let (told, fragments) = (from - 1, Vec::new());
@@ -238,6 +239,7 @@ impl World {
             self.cancelled += 1;
             watched.remove(&response.watch_id);
             compacted.push(response.watch_id);
+            compacted.drain(..compacted.len().saturating_sub(64));
             return;
         }
         self.events += response.events.len();

@@ -31,7 +31,7 @@ use crate::support::{
 };
 
 /// A request that takes longer has starved. The lease of the lock has this TTL too.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const LEASE: i64 = 2;
 
 /// How a member tells the teams `a` and `b` apart.
@@ -68,7 +68,7 @@ impl Identities {
         let tls = tls.identity_files(path(&format!("{name}.crt")), path(&format!("{name}.key")));
         Connection::secured(
             &member.endpoint(),
-            &Options::default().tls(tls).connect_timeout(PATIENCE),
+            &Options::default().tls(tls).connect_timeout(TIMEOUT),
         )
     }
 
@@ -95,14 +95,14 @@ impl Identities {
 /// Awaits a step of the modest team, and notes the longest one.
 async fn timed<T>(what: &str, longest: &mut Duration, step: impl Future<Output = T>) -> T {
     let began = Instant::now();
-    let done = timeout(PATIENCE, step).await.unwrap_or_else(|_| panic!("{what} has starved"));
+    let done = timeout(TIMEOUT, step).await.unwrap_or_else(|_| panic!("{what} has starved"));
     *longest = began.elapsed().max(*longest);
     done
 }
 
 /// Takes a lock, and renews its lease on one stream for ever. Without the lease the lock is gone.
 async fn hold_lock(team: &Connection) -> impl Future<Output = ()> + use<> {
-    let lease = pb::LeaseGrantRequest { id: LEASE, ttl: PATIENCE.as_secs().cast_signed() };
+    let lease = pb::LeaseGrantRequest { id: LEASE, ttl: TIMEOUT.as_secs().cast_signed() };
     team.typed::<()>("/etcdserverpb.Lease/LeaseGrant", &lease).await.unwrap();
     let lock = LockRequest { name: "modest".into(), lease: LEASE };
     team.typed::<LockResponse>("/v3lockpb.Lock/Lock", &lock).await.unwrap();
@@ -112,10 +112,10 @@ async fn hold_lock(team: &Connection) -> impl Future<Output = ()> + use<> {
     let mut renewals = team.stream("/etcdserverpb.Lease/LeaseKeepAlive", sent).await.unwrap();
     async move {
         loop {
-            let renewed = timeout(PATIENCE, renewals.message()).await.expect("a renewal starves");
+            let renewed = timeout(TIMEOUT, renewals.message()).await.expect("a renewal starves");
             let renewed = pb::LeaseKeepAliveResponse::decode(renewed.unwrap().unwrap()).unwrap();
             assert!(renewed.ttl > 0, "the lock is lost");
-            sleep(PATIENCE / 5).await;
+            sleep(TIMEOUT / 5).await;
             requests.send(renewal.clone()).unwrap();
         }
     }

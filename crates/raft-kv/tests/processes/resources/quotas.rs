@@ -1,6 +1,5 @@
 //! Quotas of prefixes and rates of users, through the commands that set them.
 
-use crate::support::command::run;
 use proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
 use tonic::Code;
@@ -52,12 +51,6 @@ fn quota_refuses_growth_of_its_prefix_only_and_survives_a_restore() {
         };
         let before = lists(&cluster).await;
         assert!(before.contains("\"bytes\":4000") && before.contains(":500"), "{before}");
-
-        let save =
-            format!("--user=root:{PASSWORD} snapshot save {}/s.db", cluster.folder().display());
-        let endpoint = cluster.members[0].endpoint();
-        let saved = run(&[], &format!("--endpoints={endpoint} {save}")).await;
-        assert_prints(&saved, true, &["neither quotas nor rates"]);
 
         until_archived(&cluster, 5, &format!("--user=root:{PASSWORD}")).await;
         cluster.members.iter_mut().for_each(Member::kill);
@@ -191,5 +184,19 @@ fn history_or_leases_of_one_team_stop_only_that_team() {
         member.says("users=\"a\"", 0).await;
         grant(&other, 1).await;
         assert_eq!(alarms(&other).await, []);
+    });
+}
+
+#[test]
+fn saving_a_snapshot_warns_that_it_lacks_quotas() {
+    block_on(async {
+        let cluster = teams::start(&[]).await;
+        let save = format!("snapshot save {}/saved.db", cluster.folder().display());
+        assert!(
+            !String::from_utf8_lossy(&run_as(&cluster, "root", &save).await.stderr)
+                .contains("quotas")
+        );
+        as_root(&cluster, "quota set /a/ --keys=2").await;
+        assert_prints(&run_as(&cluster, "root", &save).await, true, &["neither quotas nor rates"]);
     });
 }
