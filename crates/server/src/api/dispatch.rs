@@ -34,9 +34,6 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::sync::watch;
 use tracing::debug;
 
-/// The connections without a user beyond which they are the first to be closed.
-const NEWCOMERS_MAX: usize = 8;
-
 /// A connection on its way to its network thread, with its file and its memory.
 pub type AcceptedSocket =
     (DetachedSocket, Security, Arc<ConnectionBudget>, (ConnectionPermit, Charge));
@@ -47,7 +44,9 @@ pub async fn accept(
     service: Arc<Shared>,
     threads: Vec<UnboundedSender<AcceptedSocket>>,
 ) {
-    let (shared, has_memory) = (&service.resources, || make_room(&service));
+    let shared = &service.resources;
+    let has_memory =
+        || shared.shares.admit_connection(service.published.load().cluster.auth.is_enabled());
     for thread in threads.iter().cycle() {
         let (Incoming { socket, security }, from, permit) = listener.next_if(has_memory).await;
         let budget = ConnectionBudget::new(Arc::clone(shared), from.0);
@@ -56,26 +55,6 @@ pub async fn accept(
             let _ = thread.send((socket, security, budget, (permit, charge)));
         }
     }
-}
-
-/// Returns whether there is memory for one more connection. While users are told apart, by logins or by
-/// certificates, a connection without one makes room, so that such connections cannot lock the users out.
-fn make_room(service: &Shared) -> bool {
-    let (shares, resource) = (&service.resources.shares, Resource::Connections);
-    if shares.level(resource).free >= CONNECTION_BYTES {
-        return true;
-    }
-    shares.note_contention(resource);
-    let has_users = service.published.load().cluster.auth.is_enabled()
-        || shares.largest(resource, None).is_some_and(|(it, _)| !it.holder.user.is_empty());
-    // Fewer may all be newcomers in their handshakes.
-    let close_anonymous = |connections_min: usize| {
-        let found = shares.largest(resource, Some(b"")).filter(|_| has_users);
-        found.is_some_and(|(pool, it)| {
-            pool.user_amount >= connections_min * CONNECTION_BYTES && it.revoke_some(resource)
-        })
-    };
-    close_anonymous(NEWCOMERS_MAX) || shares.close_idle(None, None) || close_anonymous(0)
 }
 
 /// Serves the connections that this thread is handed, until `stop` turns true.

@@ -212,6 +212,11 @@ pub const RESERVED_CALLS_PART: usize = 4;
 /// The first and the longest pause before a call asks a budget again.
 pub const SHARE_PAUSES: RangeInclusive<Duration> =
     Duration::from_millis(1)..=Duration::from_millis(50);
+/// The time for which a new connection without a user is not closed for another: enough for a handshake and
+/// a login nearby, and so short that connections which never log in cannot hold up the queue for long.
+pub const NEWCOMER_TIME: Duration = Duration::from_millis(250);
+/// The connections without a user below which an idle one of the largest user is closed first.
+pub const ANONYMOUS_KEPT: usize = 8;
 /// Interval at which calls of one connection are ended to make room for others.
 pub const REVOCATION_INTERVAL: Duration = Duration::from_millis(5);
 /// The part of its calls that is ended each time, as a divisor.

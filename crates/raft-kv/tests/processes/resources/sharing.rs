@@ -247,6 +247,22 @@ fn connections_of_one_certificate_lock_out_no_other_without_users() {
 }
 
 #[test]
+fn storm_of_handshakes_locks_out_no_certificate() {
+    run_alone(async {
+        raise_open_file_limit();
+        let mut site = Site::new(Kind::RaftKv, 1);
+        site.cluster.members[0].set_flag("memory-limit", "64MiB");
+        site.start();
+        let endpoint = site.cluster.endpoints().remove(0);
+        let first = Connection::secured(&endpoint, &site.options("root"));
+        until("it serves", async || first.range(all_keys()).await.is_ok()).await;
+        let address = site.cluster.members[0].endpoint();
+        let _silent = [(); 500].map(|()| std::net::TcpStream::connect(&address).unwrap());
+        Connection::secured(&endpoint, &site.options("alice")).range(all_keys()).await.unwrap();
+    });
+}
+
+#[test]
 fn unread_watch_stream_delays_no_other_of_its_connection_while_events_are_short() {
     run_alone(async {
         let cluster = Cluster::start(Kind::RaftKv, 1, &["--memory-limit=256MiB"]).await;

@@ -118,18 +118,18 @@ impl LimitedListener {
     /// Accepts the next connection that is within the limit. Returns it with its remote address and its
     /// permit.
     pub async fn next(&self) -> (Incoming, Source, ConnectionPermit) {
-        self.next_if(|| true).await
+        self.next_if(|| std::future::ready(true)).await
     }
 
     /// Does as [`LimitedListener::next`], and also refuses connections unless there is memory.
-    pub async fn next_if(
+    pub async fn next_if<F: Future<Output = bool>>(
         &self,
-        has_memory: impl Fn() -> bool,
+        has_memory: impl Fn() -> F,
     ) -> (Incoming, Source, ConnectionPermit) {
         loop {
             let (socket, from) = self.listener.accept().await;
             match self.files.limit(self.kind).acquire() {
-                Some(_) if !has_memory() => self.refuse(socket, from, NO_MEMORY),
+                Some(_) if !has_memory().await => self.refuse(socket, from, NO_MEMORY),
                 Some(permit) => {
                     return (Incoming { socket, security: self.security.clone() }, from, permit);
                 }

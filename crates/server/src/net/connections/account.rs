@@ -2,7 +2,7 @@
 
 use crate::base::fair_queue::Holder;
 use crate::base::limits::{
-    RESERVED_CALLS_PART, REVOCATION_INTERVAL, REVOKED_PART, SHARE_BYTES_MIN,
+    NEWCOMER_TIME, RESERVED_CALLS_PART, REVOCATION_INTERVAL, REVOKED_PART, SHARE_BYTES_MIN,
 };
 use crate::net::connections::shares::{Amounts, Resource, Shares};
 use bytes::Bytes;
@@ -49,6 +49,7 @@ pub struct Account {
     pub shares: Arc<Shares>,
     pub(super) id: u64,
     client: Option<SocketAddr>,
+    opened: Instant,
     /// Changed under the lock of `state`, so that the user's sums stay right.
     held: Amounts,
     /// Taken for a few instructions.
@@ -77,7 +78,8 @@ impl Account {
         let mut holders = shares.holders();
         holders.next_id += 1;
         let (shares, id, state) = (Arc::clone(shares), holders.next_id, Mutex::new(state));
-        let account = Arc::new(Account { shares, id, client, held, state, turn, closing });
+        let opened = Instant::now();
+        let account = Arc::new(Account { shares, id, client, opened, held, state, turn, closing });
         holders.accounts.insert(id, Arc::downgrade(&account));
         account
     }
@@ -123,6 +125,11 @@ impl Account {
     /// Returns the user and the address of the connection.
     pub fn holder(&self) -> Holder {
         Holder { user: self.state().user.name.clone(), client: self.client }
+    }
+
+    /// Returns whether the connection has had no time yet to name its user.
+    pub(super) fn is_newcomer(&self) -> bool {
+        self.state().user.name.is_empty() && self.opened.elapsed() < NEWCOMER_TIME
     }
 
     /// Returns the bytes that the connection holds.
@@ -232,7 +239,11 @@ impl Account {
                 let of_user = self.shares.largest(resource, Some(&self.holder().user));
                 of_user.filter(|(it, _)| it.client_amount > 2 * (own + bytes))
             });
-        larger.is_some_and(|(_, account)| account.revoke_some(resource))
+        // A newcomer may belong to any user, and will soon count for that one or be closed.
+        larger.is_some_and(|(_, account)| {
+            resource == Resource::Connections && account.is_newcomer()
+                || account.revoke_some(resource)
+        })
     }
 
     /// Revokes the newest calls, unless that has just been done. Returns false if there are none.

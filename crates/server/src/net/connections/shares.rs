@@ -6,7 +6,9 @@
 //! See `docs/decisions/0021-holders-leave-a-reserve.md`.
 
 use crate::base::fair_queue::Largest;
-use crate::base::limits::{BUDGET_KEPT_PART, FREE_MEMORY_PART};
+use crate::base::limits::{
+    ANONYMOUS_KEPT, BUDGET_KEPT_PART, CONNECTION_BYTES, FREE_MEMORY_PART, REVOCATION_INTERVAL,
+};
 use crate::base::logging::warnings::WarnInterval;
 use crate::net::connections::account::{Account, Activity, User};
 use crate::settings::memory::{MemoryBudgets, mebibytes};
@@ -199,7 +201,7 @@ impl Shares {
     }
 
     /// Finds the largest holder of a budget, among all users or among the connections of one.
-    /// Of equal connections it is the least active one, and then the oldest.
+    /// Of equal connections it is the least active one that is no newcomer, and then the oldest.
     pub fn largest(
         &self,
         resource: Resource,
@@ -214,10 +216,41 @@ impl Shares {
         let holding = accounts.into_iter().filter(|it| it.held(resource) > 0).map(rank);
         holding.filter(|(it, _)| of.is_none_or(|user| it.holder.user == user)).max_by_key(
             |(it, account)| {
-                let activity = account.activity(resource).map(Reverse);
+                let activity =
+                    account.activity(resource).map(|it| (!account.is_newcomer(), Reverse(it)));
                 (it.user_amount, it.client_amount, activity, Reverse(account.id))
             },
         )
+    }
+
+    /// Waits until there is memory for one more connection, and returns false if there will be none. While
+    /// users are told apart, a connection without one makes room, so that such connections cannot lock the
+    /// users out. Newcomers are not closed: further ones wait for them in the listener's queue.
+    pub async fn admit_connection(&self, has_logins: bool) -> bool {
+        let resource = Resource::Connections;
+        while self.level(resource).free < CONNECTION_BYTES {
+            self.note_contention(resource);
+            let has_users = has_logins || self.holders().users.keys().any(|name| !name.is_empty());
+            let anonymous = self.largest(resource, Some(b"")).filter(|_| has_users);
+            let close_anonymous = |connections_min: usize| {
+                anonymous.as_ref().is_some_and(|(pool, it)| {
+                    pool.user_amount >= connections_min * CONNECTION_BYTES
+                        && !it.is_newcomer()
+                        && it.activity(resource).is_some()
+                        && it.revoke_some(resource)
+                })
+            };
+            if close_anonymous(ANONYMOUS_KEPT) || self.close_idle(None, None) || close_anonymous(0)
+            {
+                return true;
+            }
+            if anonymous.is_none() {
+                return false;
+            }
+            drop(anonymous);
+            tokio::time::sleep(REVOCATION_INTERVAL).await;
+        }
+        true
     }
 
     /// Closes the oldest idle connection of a user, or of the largest one. Returns false if it has none
