@@ -287,6 +287,7 @@ impl World {
                 23 if self.random.one_in(5) => {
                     self.hub.close(self.clients[client].id);
                     self.clients[client].watched.clear();
+                    self.clients[client].compacted.clear();
                     self.clients[client].fragmented = None;
                     self.clients[client].id = self.hub.open();
                 }

@@ -247,7 +247,7 @@ fn connections_of_one_certificate_lock_out_no_other_without_users() {
 }
 
 #[test]
-fn storm_of_handshakes_locks_out_no_certificate() {
+fn flood_of_handshakes_locks_out_no_certificate() {
     run_alone(async {
         raise_open_file_limit();
         let mut site = Site::new(Kind::RaftKv, 1);
