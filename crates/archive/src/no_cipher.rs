@@ -2,7 +2,10 @@
 
 use std::io::{self, Write};
 
-pub(crate) enum Secret {}
+/// Never created. An empty enum would make the compiler warn of unreachable code in its callers.
+pub(crate) struct Secret(Never);
+
+enum Never {}
 
 pub(crate) fn require() -> Result<(), String> {
     Err("this binary was built without the feature `encryption`; use a release, or build with the \
@@ -20,7 +23,7 @@ impl Secret {
     }
 
     pub(crate) fn recipient(&self) -> String {
-        match *self {}
+        match self.0 {}
     }
 
     pub(crate) fn encrypt(
@@ -28,10 +31,10 @@ impl Secret {
         _: Vec<u8>,
         _: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> io::Result<Vec<u8>> {
-        match *self {}
+        match self.0 {}
     }
 
     pub(crate) fn decrypt(&self, _: &[u8]) -> io::Result<Vec<u8>> {
-        match *self {}
+        match self.0 {}
     }
 }
