@@ -123,6 +123,11 @@ impl Host for SimHost {
     }
 
     async fn connect(&self, url: &str) -> Result<SimConnection, Status> {
+        // A restored cluster watches its predecessor, whose addresses it may have taken. It gives up
+        // on itself as on a silent server.
+        if self.world.has_pair() && self.side.urls().iter().any(|own| own == url) {
+            return Err(Status::unavailable("this is the member's own cluster"));
+        }
         Ok(SimConnection::new(self, url))
     }
 
