@@ -108,6 +108,12 @@ impl RequestCharge {
         fits
     }
 
+    /// Lets a stream's next small message in, which the charge of its lasting call covers. A lease's
+    /// renewal must not end its stream because the connection also has a large request.
+    pub fn cover_small_message(&mut self) {
+        self.unused = self.unused.max(SMALL_REQUEST_BYTES);
+    }
+
     /// Charges more bytes. Returns false if they exceed the client's share.
     pub fn add(&mut self, bytes: usize) -> bool {
         if let Some(Turn::Held { stall, .. }) = self.turn.as_deref_mut() {

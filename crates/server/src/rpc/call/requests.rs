@@ -81,6 +81,7 @@ impl Requests {
         self,
         handler: impl FnOnce(Requests) -> StreamingCall,
     ) -> impl Future<Output = Result<(), Status>> + Send + Unpin + 'static {
+        lock(&self.input).charge.cover_small_message();
         let input = Arc::downgrade(&self.input);
         let mut served = handler(self);
         poll_fn(move |context| {
@@ -117,6 +118,7 @@ impl Requests {
         }
         let Input { source, charge } = &mut *lock(&self.input);
         charge.release();
+        charge.cover_small_message();
         if !charge.add(source.buffered_bytes()) {
             return Err(status::revoked());
         }
