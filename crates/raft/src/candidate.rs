@@ -112,6 +112,15 @@ impl Candidate {
         }
     }
 
+    /// Asks a peer again that has refused its pre-vote, and now campaigns with a shorter log. It may
+    /// have protected the leader for longer, and neither could win before another timeout.
+    pub(crate) fn ask_again(&mut self, core: &mut Core, peer: NodeId) {
+        if self.is_pre_candidate() && self.pre_votes.get(&peer) == Some(&false) {
+            self.pre_votes.remove(&peer);
+            self.ask_for_pre_votes(core);
+        }
+    }
+
     /// Asks the peers that have not answered for their pre-votes.
     fn ask_for_pre_votes(&self, core: &mut Core) {
         let (last, is_in_every_quorum) = (core.log.last(), core.is_in_every_quorum());

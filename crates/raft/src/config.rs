@@ -15,6 +15,9 @@ pub struct Config {
     pub election_ticks: u32,
     /// Heartbeat interval of a leader. At least 1, below `election_ticks`.
     pub heartbeat_ticks: u32,
+    /// The shortest silence of a leader that a follower treats like a broken connection. With
+    /// `None` it always waits for its election timeout.
+    pub silence_ticks_min: Option<u32>,
     /// Seed of all random numbers. Must differ at each start of each member: marks and tokens of
     /// reads are drawn from it.
     pub seed: u64,

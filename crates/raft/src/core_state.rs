@@ -9,6 +9,7 @@ use crate::membership::Membership;
 use crate::message::{Body, Message};
 use crate::reads::{ReadId, ReadReady};
 use crate::ready::{Fetch, FetchFor, Notice, Persist, Ready, Ticket};
+use crate::silence::Silence;
 use crate::transition::Transition;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -49,6 +50,9 @@ pub(crate) struct Core {
     applying_from_disk: bool,
     /// The term in which the election timeout last doubled, and the number of doublings.
     back_off: (Term, u32),
+    /// See [`crate::Node::use_fast_paths`].
+    pub(crate) has_fast_paths: bool,
+    pub(crate) silence: Silence,
     rng: u64,
     pub(crate) dropped: u64,
     /// The latest term whose leader is known, and that leader. Kept across roles: a pre-candidate
@@ -80,6 +84,8 @@ impl Core {
             is_apply_paused: false,
             applying_from_disk: false,
             back_off: (Term(0), 0),
+            has_fast_paths: false,
+            silence: Silence::default(),
             dropped: 0,
             known_leader: None,
         }
@@ -205,6 +211,7 @@ impl Core {
     /// Records that the write of `ticket` and all before it are on disk.
     pub(crate) fn persisted(&mut self, ticket: Ticket) {
         assert!(ticket <= self.last_ticket, "only what was handed out is persisted");
+        self.silence.note_written();
         if let Some(hard_state) = self.log.write_completed(ticket) {
             self.durable_hard_state = hard_state;
         }
@@ -530,6 +537,8 @@ impl Hash for Core {
             is_apply_paused,
             applying_from_disk,
             back_off: _,
+            has_fast_paths: _,
+            silence: _,
             rng: _,
             dropped: _,
             known_leader,

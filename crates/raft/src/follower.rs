@@ -1,5 +1,6 @@
 //! A follower: accepts the entries of its leader, and campaigns when it hears none.
 
+use crate::admissions::Incarnation;
 use crate::config::Config;
 use crate::core_state::Core;
 use crate::entry::{Entry, Index, NodeId, Position};
@@ -8,7 +9,7 @@ use crate::lineage::Mark;
 use crate::message::Body;
 use crate::reads::ReadId;
 use crate::transition::Transition;
-use std::collections::BTreeMap;
+use crate::witnesses::{FollowerReads, Witnesses};
 use std::hash::{Hash, Hasher};
 
 /// The state of a follower.
@@ -22,22 +23,17 @@ pub(crate) struct Follower {
     election_timeout: u32,
     /// A lower one that holds since the connection to the leader broke, or the leadership was lost.
     early_timeout: Option<u32>,
-    /// Reads that the leader was asked to confirm, by token.
-    reads: BTreeMap<ReadId, PendingRead>,
-}
-
-/// A read that the leader was asked to confirm.
-#[derive(Clone, Copy, Debug, Hash)]
-struct PendingRead {
-    id: ReadId,
-    ticks: u32,
+    reads: FollowerReads,
+    /// The index up to which this member's disk completes a quorum, and the leader's mark there.
+    committable: Option<(Index, Option<Mark>)>,
 }
 
 /// See [`crate::Node`].
 impl Hash for Follower {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Follower { leader, elapsed, election_timeout: _, early_timeout, reads } = self;
-        (leader, early_timeout.is_some(), elapsed, reads).hash(state);
+        let Follower { leader, elapsed, election_timeout: _, early_timeout, reads, committable } =
+            self;
+        (leader, early_timeout.is_some(), elapsed, reads, committable).hash(state);
     }
 }
 
@@ -47,12 +43,17 @@ impl Follower {
         // The only voter has nobody to wait for.
         let is_alone = core.membership().voters().eq([core.config.id]);
         let election_timeout = if is_alone { 1 } else { range + core.random_ticks(range) };
+        Follower::with_timeout(leader, election_timeout)
+    }
+
+    fn with_timeout(leader: Option<NodeId>, election_timeout: u32) -> Follower {
         Follower {
             leader,
             elapsed: 0,
             election_timeout,
             early_timeout: None,
-            reads: BTreeMap::new(),
+            reads: FollowerReads::default(),
+            committable: None,
         }
     }
 
@@ -62,7 +63,7 @@ impl Follower {
     /// keep the others from ever campaigning.
     pub(crate) fn in_new_term(&self) -> Follower {
         let Follower { elapsed, election_timeout, early_timeout, .. } = *self;
-        Follower { leader: None, elapsed, election_timeout, early_timeout, reads: BTreeMap::new() }
+        Follower { elapsed, early_timeout, ..Follower::with_timeout(None, election_timeout) }
     }
 
     /// Returns the leader of an earlier term as a follower. It campaigns soon, unless it votes for
@@ -82,15 +83,16 @@ impl Follower {
         self.leader
     }
 
-    /// Returns whether the leader was heard within the shortest election timeout.
+    /// Returns whether the leader was heard within the shortest election timeout, and is not suspected.
     pub(crate) fn hears_leader(&self, core: &Core) -> bool {
-        self.leader.is_some()
+        self.leader.is_some_and(|leader| !core.silence.suspects(leader))
             && self.early_timeout.is_none()
             && self.elapsed < core.config.election_ticks
     }
 
     pub(crate) fn on_tick(&mut self, core: &mut Core) -> Transition {
         self.elapsed += u32::from(self.leader.is_some() || !core.is_writing_vote());
+        self.suspect_silent_leader(core);
         let election_timeout = self.early_timeout.unwrap_or(core.backed_off(self.election_timeout));
         if self.elapsed >= election_timeout
             && self.elapsed >= election_timeout + core.campaign_delay()
@@ -98,8 +100,28 @@ impl Follower {
         {
             return core.next_election();
         }
-        self.retry_reads(core);
+        if let Some(leader) = self.leader {
+            self.reads.on_tick(core, leader);
+        }
         Transition::Stay
+    }
+
+    /// A machine that loses power or its network closes no connection.
+    fn suspect_silent_leader(&mut self, core: &mut Core) {
+        if let Some(leader) = self.leader
+            && let Some((suspects_at, campaigns_at)) = core.silence.limits(&core.config)
+            && (suspects_at..core.config.election_ticks).contains(&self.elapsed)
+            && self.early_timeout.is_none()
+            && core.has_fast_paths
+            && core.config.check_quorum
+            && core.config.pre_vote
+            && core.is_voter()
+        {
+            core.silence.suspect(leader, core.hard_state.term, self.elapsed);
+            if self.elapsed >= campaigns_at {
+                self.campaign_early(core, leader);
+            }
+        }
     }
 
     pub(crate) fn on_append(
@@ -110,7 +132,7 @@ impl Follower {
         entries: Vec<Entry>,
         commit: Index,
     ) -> Transition {
-        self.accept_leader(from);
+        self.accept_leader(core, from);
         if let Some(index) = core.log.conflict((prev, prev_mark), &entries) {
             // Only a committed entry proves another history. A deposed leader may have uncommitted
             // entries that contradict a checkpoint which this member has installed.
@@ -142,26 +164,52 @@ impl Follower {
         commit: Index,
         round: u64,
     ) -> Transition {
-        self.accept_leader(from);
+        self.accept_leader(core, from);
         core.log.commit(commit);
-        // The answer says who leads, and claims nothing about the disk: no reader waits for a sync.
-        core.send(from, Body::HeartbeatReply { round });
+        // The answer says who leads, and promises nothing about the disk: no reader waits for a sync.
+        let durable = Some(core.log.durable()).filter(|_| core.has_fast_paths && round > 0);
+        core.send(from, Body::HeartbeatReply { round, durable });
         Transition::Stay
     }
 
     pub(crate) fn on_commit(&mut self, core: &mut Core, from: NodeId, commit: Index) -> Transition {
-        self.accept_leader(from);
+        self.accept_leader(core, from);
         core.log.commit(commit);
         Transition::Stay
     }
 
+    pub(crate) fn on_commit_if_durable(
+        &mut self,
+        core: &mut Core,
+        from: NodeId,
+        (index, mark): (Index, Option<Mark>),
+        receiver: Incarnation,
+    ) -> Transition {
+        self.accept_leader(core, from);
+        // The leader may have counted on a disk that this member has lost since.
+        if receiver == core.incarnation && self.committable.is_none_or(|(known, _)| known < index) {
+            self.committable = Some((index, mark));
+        }
+        Transition::Stay
+    }
+
+    /// Commits the entries with which this member's disk completes a quorum, as the leader will when
+    /// it gets the acknowledgement.
+    pub(crate) fn commit_durable(&mut self, core: &mut Core) {
+        let Some((committable, mark)) = self.committable else { return };
+        let index = committable.min(core.log.durable());
+        // An entry of an earlier term is not committed by being on a quorum (section 5.4.2). One of
+        // this term is the leader's, unless a restored majority has used the term again.
+        let is_of_term = core.log.position(index).is_some_and(|at| at.term == core.hard_state.term);
+        if is_of_term && core.log.lineage().at(index) == mark {
+            core.log.commit(index);
+        }
+        self.committable.take_if(|_| committable <= core.log.committed());
+    }
+
     /// Asks the leader to confirm a read.
     pub(crate) fn read(&mut self, core: &mut Core, id: ReadId) -> Result<(), RequestError> {
-        let leader = self.leader.ok_or(RequestError::NoLeader)?;
-        // A late answer for another read, perhaps from before a restart, must not confirm this one.
-        let token = ReadId(core.random());
-        self.reads.insert(token, PendingRead { id, ticks: 0 });
-        core.send(leader, Body::ReadRequest { id: token });
+        self.reads.ask(core, self.leader.ok_or(RequestError::NoLeader)?, id);
         Ok(())
     }
 
@@ -170,6 +218,7 @@ impl Follower {
         core: &mut Core,
         token: ReadId,
         (index, mark): (Index, Option<Mark>),
+        witnesses: Witnesses,
     ) -> Transition {
         // A read index lies in the leader's own term. Entries that are not committed here yet will
         // be checked when they are appended.
@@ -177,9 +226,31 @@ impl Follower {
         if index <= core.log.committed() && core.log.conflict((at, mark), &[]).is_some() {
             return core.contradicted(index);
         }
-        if let Some(read) = self.reads.remove(&token) {
-            core.read_ready(read.id, index);
+        self.reads.on_reply(core, token, (index, witnesses));
+        Transition::Stay
+    }
+
+    /// Like a heartbeat's answer, this one claims nothing about the disk. After a restore from copies,
+    /// a term may have a second leader, so the term alone says too little.
+    pub(crate) fn on_witness_request(
+        &self,
+        core: &mut Core,
+        from: NodeId,
+        (id, leader): (ReadId, NodeId),
+    ) -> Transition {
+        if self.leader == Some(leader) {
+            core.send(from, Body::WitnessReply { id });
         }
+        Transition::Stay
+    }
+
+    pub(crate) fn on_witness_reply(
+        &mut self,
+        core: &mut Core,
+        token: ReadId,
+        by: (NodeId, Incarnation),
+    ) -> Transition {
+        self.reads.on_witness(core, token, by);
         Transition::Stay
     }
 
@@ -192,7 +263,7 @@ impl Follower {
 
     /// Shortens the election timeout after the connection to the leader broke: a leader that is
     /// alive will be heard again soon. Without pre-vote a wrong guess would unseat it.
-    pub(crate) fn on_disconnected(&mut self, core: &Core, peer: NodeId) {
+    pub(crate) fn campaign_early(&mut self, core: &Core, peer: NodeId) {
         if self.leader != Some(peer) || !core.config.pre_vote {
             return;
         }
@@ -203,7 +274,8 @@ impl Follower {
         let id = core.config.id;
         let earlier =
             core.membership().voters().filter(|voter| *voter < id && *voter != peer).count();
-        let soon = Follower::turn(&core.config) * (1 + earlier as u32);
+        let turn = Follower::turn(&core.config);
+        let soon = turn + (turn + core.silence.round_trip()) * earlier as u32;
         let sooner = self.election_timeout.min(self.elapsed.saturating_add(soon));
         self.early_timeout.get_or_insert(sooner);
     }
@@ -225,35 +297,24 @@ impl Follower {
     /// acknowledgement of the whole may take as long. No round has the number 0.
     pub(crate) fn on_contact(&mut self, core: &mut Core, peer: NodeId) {
         if self.leader == Some(peer) {
-            self.accept_leader(peer);
-            core.send(peer, Body::HeartbeatReply { round: 0 });
+            self.accept_leader(core, peer);
+            core.send(peer, Body::HeartbeatReply { round: 0, durable: None });
         }
     }
 
     pub(crate) fn abandon_reads(&mut self, core: &mut Core) {
-        for read in std::mem::take(&mut self.reads).into_values() {
-            core.read_lost(read.id);
-        }
+        self.reads.abandon(core);
     }
 
     /// Accepts the leader of this term and restarts the full election timeout, whatever became of
     /// an earlier connection.
-    fn accept_leader(&mut self, from: NodeId) {
+    fn accept_leader(&mut self, core: &mut Core, from: NodeId) {
+        core.silence.note_alive(from, core.hard_state.term);
+        if self.leader == Some(from) && self.hears_leader(core) {
+            core.silence.note_ended(self.elapsed);
+        }
         self.elapsed = 0;
         self.early_timeout = None;
         self.leader = Some(from);
-    }
-
-    /// Repeats requests that got no answer within a heartbeat interval. The answer to any attempt counts, for all were made
-    /// after the read had arrived; and where the way is long, each comes after the next attempt.
-    fn retry_reads(&mut self, core: &mut Core) {
-        let Some(leader) = self.leader else { return };
-        for (token, read) in &mut self.reads {
-            read.ticks += 1;
-            if read.ticks > core.config.heartbeat_ticks {
-                read.ticks = 0;
-                core.send(leader, Body::ReadRequest { id: *token });
-            }
-        }
     }
 }

@@ -1,6 +1,7 @@
 //! A leader: appends commands, commits what a quorum holds, confirms reads, transfers leadership.
-//! `member_change` has how it changes the members.
+//! `member_change` has how it changes the members, and `fast_paths` how it saves followers a round trip.
 
+mod fast_paths;
 mod member_change;
 
 use crate::admissions::{Incarnation, encode_admission};
@@ -11,10 +12,11 @@ use crate::lineage::Mark;
 use crate::membership::Membership;
 use crate::message::Body;
 use crate::progress::Progress;
-use crate::reads::{READ_ROUNDS_MAX, ReadId, Reads, Waiter};
+use crate::reads::{Announced, READ_ROUNDS_MAX, ReadId, Reads, Waiter};
 use crate::ready::{Notice, Ticket};
 use crate::replication::{announce_commit, append, replicate};
 use crate::transition::Transition;
+use crate::witnesses::Witnesses;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -32,6 +34,10 @@ pub(crate) struct Leader {
     transfer_failed: bool,
     /// The index of the first entry of this term.
     term_start: Index,
+    /// The announcements that are not committed here yet.
+    announced: Announced,
+    /// Ticks for which there have been some, and nothing was committed; at most a heartbeat interval.
+    stalled_ticks: u32,
     /// The index of the last admission, until it is committed.
     pending_admission: Option<Index>,
     /// Ticks since the last heartbeat, and since the last check for a quorum.
@@ -90,6 +96,8 @@ impl Leader {
             transfer: None,
             transfer_failed: false,
             term_start,
+            announced: Announced::new(),
+            stalled_ticks: 0,
             // It may be an earlier leader's: whoever saw it committed may be gone.
             pending_admission: core.log.admissions().last_pending(),
             heartbeat_elapsed: 0,
@@ -100,6 +108,9 @@ impl Leader {
     }
 
     pub(crate) fn on_tick(&mut self, core: &mut Core) -> Transition {
+        if !self.announced.is_empty() {
+            self.stalled_ticks = core.config.heartbeat_ticks.min(self.stalled_ticks + 1);
+        }
         self.heartbeat_elapsed += 1;
         if self.heartbeat_elapsed >= core.config.heartbeat_ticks {
             self.heartbeat(core);
@@ -191,11 +202,6 @@ impl Leader {
         self.reads.wait(Waiter { member: core.config.id, id });
     }
 
-    pub(crate) fn on_read_request(&mut self, from: NodeId, id: ReadId) -> Transition {
-        self.reads.wait(Waiter { member: from, id });
-        Transition::Stay
-    }
-
     pub(crate) fn on_appended(
         &mut self,
         core: &mut Core,
@@ -241,15 +247,20 @@ impl Leader {
     pub(crate) fn on_heartbeat_reply(
         &mut self,
         core: &mut Core,
-        from: NodeId,
+        (from, by): (NodeId, Incarnation),
         round: u64,
+        durable: Option<Index>,
     ) -> Transition {
         let Some(progress) = self.progress.get_mut(&from) else { return Transition::Stay };
         progress.active = true;
         progress.unpause();
         // The last append may be lost, with none after it to show the gap.
         progress.probe_due = progress.matched() < core.log.last().index;
-        self.confirm_reads(core, from, round);
+        if let Some(durable) = durable {
+            self.reads.bound((from, by), round, durable);
+        }
+        self.reads.count(from, round);
+        self.confirm_reads(core);
         Transition::Stay
     }
 
@@ -332,7 +343,13 @@ impl Leader {
         self.answer_own_round(core);
         self.begin_reads(core, 1);
         for (id, progress) in &mut self.progress {
+            progress.note_committed(core.log.committed());
             replicate(core, progress, *id);
+        }
+        if core.has_fast_paths {
+            self.announce_conditional_commits(core);
+        }
+        for (id, progress) in &mut self.progress {
             announce_commit(core, progress, *id);
         }
         self.send_timeout_now(core);
@@ -347,8 +364,10 @@ impl Leader {
         let index = self.quorum_index(core);
         // Section 5.4.2: an entry of an earlier term can be on a quorum and still be replaced
         // (figure 8). Counting only entries of the current term is what makes this commit final.
-        if index >= self.term_start {
+        if index >= self.term_start && index > core.log.committed() {
             core.log.commit(index);
+            self.announced.retain(|_, announced| *announced > index);
+            self.stalled_ticks = 0;
         }
     }
 
@@ -422,7 +441,7 @@ impl Leader {
     /// this term is committed: earlier leaders may have committed more than this one knows.
     pub(crate) fn begin_reads(&mut self, core: &mut Core, rounds_max: usize) {
         if self.reads.is_due(rounds_max) && core.log.committed() >= self.term_start {
-            self.reads.begin(core.log.committed());
+            self.reads.begin(core.log.committed(), self.announced.clone());
             self.heartbeat(core);
             self.answer_own_round(core);
         }
@@ -430,26 +449,43 @@ impl Leader {
 
     /// Counts this member for the rounds that are in flight.
     fn answer_own_round(&mut self, core: &mut Core) {
-        if self.reads.is_under_way() && core.is_admitted() {
-            self.confirm_reads(core, core.config.id, self.reads.round());
+        if self.reads.is_under_way() {
+            if core.is_admitted() {
+                self.reads.count(core.config.id, self.reads.round());
+            }
+            self.confirm_reads(core);
         }
     }
 
-    fn confirm_reads(&mut self, core: &mut Core, from: NodeId, round: u64) {
-        self.reads.count(from, round);
-        while let Some((index, waiters)) = self.reads.take_confirmed(core.membership()) {
-            for Waiter { member, id } in waiters {
-                if member == core.config.id {
-                    core.read_ready(id, index);
+    fn confirm_reads(&mut self, core: &mut Core) {
+        while let Some((index, waiters)) =
+            self.reads.take_confirmed(core.membership(), core.log.committed())
+        {
+            for waiter in waiters {
+                if waiter.member == core.config.id {
+                    core.read_ready(waiter.id, index);
                 } else {
-                    let mark = core.log.lineage().at(index);
-                    core.send(member, Body::ReadReply { id, index, mark });
+                    self.reply_to_read(core, waiter, index, Witnesses::default());
                 }
             }
         }
     }
 
-    fn heartbeat(&mut self, core: &mut Core) {
+    fn reply_to_read(
+        &mut self,
+        core: &mut Core,
+        waiter: Waiter,
+        index: Index,
+        witnesses: Witnesses,
+    ) {
+        let (Waiter { member, id }, mark) = (waiter, core.log.lineage().at(index));
+        core.send(member, Body::ReadReply { id, index, mark, witnesses });
+        if let Some(progress) = self.progress.get_mut(&member).filter(|_| core.has_fast_paths) {
+            progress.await_commit(index);
+        }
+    }
+
+    pub(crate) fn heartbeat(&mut self, core: &mut Core) {
         self.heartbeat_elapsed = 0;
         let round = self.reads.round();
         for (id, progress) in &self.progress {

@@ -45,9 +45,10 @@
 //! - `node`: the methods that a driver calls;
 //! - `invariants`: what must hold after every input;
 //! - `role`: the check of terms, the dispatch of messages, the change of roles;
-//! - `follower`, `candidate`, `leader`, and `replication` from a leader to one peer;
+//! - `follower`, `candidate`, `leader`, `replication` from a leader to one peer, and the
+//!   `witnesses` of a follower's reads;
 //! - `core_state`: what all roles share;
-//! - `progress` of a peer, `log`, `reads`, `admissions`, `membership`: the parts of that state;
+//! - `progress` of a peer, `log`, `reads`, `admissions`, `membership`, `silence`: the parts of that state;
 //! - `ready`, `message`, `entry`: what leaves a node, and of what it consists.
 //!
 //! Every behaviour has a script in `tests/scripts`.
@@ -71,8 +72,10 @@ mod reads;
 mod ready;
 mod replication;
 mod role;
+mod silence;
 mod status;
 mod transition;
+mod witnesses;
 
 pub use admissions::{Admission, AdmissionStatus, Incarnation, decode_admission, encode_admission};
 pub use config::{Config, LogBase, Restored};
@@ -85,3 +88,4 @@ pub use node::Node;
 pub use reads::{READ_ROUNDS_MAX, ReadId, ReadReady};
 pub use ready::{Fetch, FetchFor, Notice, Persist, Ready, Ticket};
 pub use status::{RoleName, Status};
+pub use witnesses::{Proof, Witnesses};

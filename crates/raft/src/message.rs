@@ -5,6 +5,7 @@ use crate::entry::{Entry, EntryKind, Index, NUMBER_MAX, NodeId, Position, Term};
 use crate::lineage::Mark;
 use crate::membership::decode_membership;
 use crate::reads::ReadId;
+use crate::witnesses::{Proof, Witnesses};
 use std::fmt;
 
 /// A message from one member to another. The network may lose, double, delay and reorder messages.
@@ -96,16 +97,30 @@ pub enum Body {
     HeartbeatReply {
         /// The round of the heartbeat.
         round: u64,
+        /// The sender's durable index, beyond which it has committed nothing by itself.
+        durable: Option<Index>,
     },
     /// Announces committed entries. Needs no answer.
     Commit {
         /// The commit index, no further than what the receiver is known to hold.
         commit: Index,
     },
+    /// Announces that the entries up to `index` are on so many disks that the receiver's would
+    /// complete a quorum. Needs no answer.
+    CommitIfDurable {
+        /// The last of these entries.
+        index: Index,
+        /// The mark in force at `index`, if the leader knows it.
+        mark: Option<Mark>,
+        /// The incarnation of the receiver's log that the leader counts.
+        receiver: Incarnation,
+    },
     /// Asks the leader to confirm a linearizable read.
     ReadRequest {
         /// The sender's token for this read. Never used for another, not even across restarts.
         id: ReadId,
+        /// How the read is confirmed if the sender and the leader are no quorum.
+        proof: Proof,
     },
     /// Answers a [`Body::ReadRequest`].
     ReadReply {
@@ -115,6 +130,20 @@ pub enum Body {
         index: Index,
         /// The mark in force at `index`, if the leader knows it.
         mark: Option<Mark>,
+        /// The members that must still confirm the read.
+        witnesses: Witnesses,
+    },
+    /// Asks another follower whether it still follows this leader.
+    WitnessRequest {
+        /// The token of a read.
+        id: ReadId,
+        /// The leader that was asked for the read's index.
+        leader: NodeId,
+    },
+    /// Answers a [`Body::WitnessRequest`]: the sender followed that leader at that moment.
+    WitnessReply {
+        /// The token of the request.
+        id: ReadId,
     },
     /// Tells the receiver to campaign at once: leadership is transferred to it (thesis, section
     /// 3.10).
@@ -154,7 +183,13 @@ impl Body {
 
     /// Returns whether only the leader of a term sends this message.
     pub(crate) fn is_of_leader(&self) -> bool {
-        matches!(self, Body::Append { .. } | Body::Heartbeat { .. } | Body::Commit { .. })
+        matches!(
+            self,
+            Body::Append { .. }
+                | Body::Heartbeat { .. }
+                | Body::Commit { .. }
+                | Body::CommitIfDurable { .. }
+        )
     }
 }
 
@@ -203,10 +238,19 @@ impl fmt::Display for Body {
             Body::Heartbeat { commit, round } => {
                 write!(f, "Heartbeat commit={commit} round={round}")
             }
-            Body::HeartbeatReply { round } => write!(f, "HeartbeatReply round={round}"),
+            Body::HeartbeatReply { round, durable } => {
+                write!(f, "HeartbeatReply round={round}")?;
+                durable.map_or(Ok(()), |durable| write!(f, " durable={durable}"))
+            }
             Body::Commit { commit } => write!(f, "Commit commit={commit}"),
-            Body::ReadRequest { id } => write!(f, "ReadRequest id={}", id.0),
-            Body::ReadReply { id, index, .. } => write!(f, "ReadReply id={} index={index}", id.0),
+            Body::CommitIfDurable { index, .. } => write!(f, "CommitIfDurable index={index}"),
+            Body::ReadRequest { id, proof: Proof::Round } => write!(f, "ReadRequest id={}", id.0),
+            Body::ReadRequest { id, proof } => write!(f, "ReadRequest id={} proof={proof:?}", id.0),
+            Body::ReadReply { id, index, witnesses, .. } => {
+                write!(f, "ReadReply id={} index={index}{witnesses}", id.0)
+            }
+            Body::WitnessRequest { id, .. } => write!(f, "WitnessRequest id={}", id.0),
+            Body::WitnessReply { id } => write!(f, "WitnessReply id={}", id.0),
             Body::TimeoutNow => write!(f, "TimeoutNow"),
         }
     }

@@ -44,8 +44,15 @@ impl Node {
         Node { core, role, invariants }
     }
 
+    /// Saves followers a round trip in reads and commits, and lets them suspect a silent leader.
+    /// Every member must understand the messages for that.
+    pub fn use_fast_paths(&mut self) {
+        self.core.has_fast_paths = true;
+    }
+
     /// Advances the time by one tick.
     pub fn tick(&mut self) {
+        self.core.silence.on_tick(&self.core.config, self.core.log.oldest_write().is_some());
         let next = match &mut self.role {
             Role::Follower(follower) => follower.on_tick(&mut self.core),
             Role::Candidate(candidate) => candidate.on_tick(&mut self.core),
@@ -53,6 +60,19 @@ impl Node {
         };
         self.role.transition(&mut self.core, next);
         self.check();
+    }
+
+    /// Records that ticks were skipped, because the process did not run. A leader sends the
+    /// heartbeats that are overdue.
+    pub fn resumed(&mut self) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.heartbeat(&mut self.core);
+        }
+    }
+
+    /// Records a sign of life of a peer outside of consensus.
+    pub fn alive(&mut self, peer: NodeId) {
+        self.core.silence.note_alive(peer, self.core.hard_state.term);
     }
 
     /// Handles a message from a peer. A message that no correct peer sends is dropped and counted.
@@ -92,6 +112,15 @@ impl Node {
         }
         self.check();
         Ok(())
+    }
+
+    /// Returns an index that covers whatever any member has applied in this leader's term. A
+    /// follower may have applied more than its leader knows to be committed.
+    pub fn read_index(&self) -> Index {
+        match &self.role {
+            Role::Leader(leader) => leader.read_index(&self.core),
+            Role::Follower(_) | Role::Candidate(_) => self.core.log.committed(),
+        }
     }
 
     /// Returns the number of the latest round of reads in this term, if this member leads.
@@ -257,8 +286,9 @@ impl Node {
     /// Hints that the connection to a peer broke. A follower shortens its election timeout if that
     /// was the leader; pre-vote keeps a wrong hint harmless. A leader sends again what may be lost.
     pub fn disconnected(&mut self, peer: NodeId) {
+        self.core.silence.note_disconnected(peer);
         match &mut self.role {
-            Role::Follower(follower) => follower.on_disconnected(&self.core, peer),
+            Role::Follower(follower) => follower.campaign_early(&self.core, peer),
             Role::Leader(leader) => leader.on_disconnected(peer),
             Role::Candidate(_) => {}
         }
@@ -385,6 +415,9 @@ impl Node {
 
     /// Takes all effects of the inputs since the last call.
     pub fn ready(&mut self) -> Ready {
+        if let Role::Follower(follower) = &mut self.role {
+            follower.commit_durable(&mut self.core);
+        }
         if let Role::Leader(leader) = &mut self.role {
             leader.flush(&mut self.core);
             if leader.is_removed(&self.core) {

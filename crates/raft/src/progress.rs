@@ -22,7 +22,7 @@ pub(crate) struct Progress {
     /// The first index that has not been sent.
     next: Index,
     flow: Flow,
-    /// The highest commit index that the peer was sent, or will conclude from appends in flight.
+    /// The highest commit index that the peer was sent, or will conclude from messages in flight.
     pub(crate) commit_sent: Index,
     /// Whether the peer was heard since the last check for a quorum.
     pub(crate) active: bool,
@@ -30,6 +30,8 @@ pub(crate) struct Progress {
     pub(crate) was_active: bool,
     /// Whether an append without entries is due, because one that was sent may be lost.
     pub(crate) probe_due: bool,
+    /// The highest index beyond `matched` for whose commit a read at the peer waits.
+    awaited: Option<Index>,
     /// The first of the entries that are being read from disk for the peer.
     pub(crate) fetching: Option<Index>,
 }
@@ -67,6 +69,7 @@ impl Progress {
             active: true,
             was_active: true,
             probe_due: false,
+            awaited: None,
             fetching: None,
         }
     }
@@ -79,6 +82,11 @@ impl Progress {
     /// Returns the last index that is known to be equal, and on the peer's disk.
     pub(crate) fn matched(&self) -> Index {
         self.matched
+    }
+
+    /// Returns the incarnation of the peer's log that acknowledged that index.
+    pub(crate) fn matched_by(&self) -> Incarnation {
+        self.matched_by
     }
 
     /// Returns the last index that the peer ever acknowledged, though its disk may have lost it since.
@@ -96,9 +104,35 @@ impl Progress {
         self.next
     }
 
+    /// Returns the last index that the peer holds once it has received this many bytes in flight.
+    pub(crate) fn sent_within(&self, bytes_max: usize) -> Index {
+        let Flow::Replicate { in_flight, bytes } = &self.flow else { return self.matched };
+        if *bytes <= bytes_max {
+            return self.next.prev();
+        }
+        let mut sum = 0;
+        let within = in_flight.iter().take_while(|(_, size)| {
+            sum += size;
+            sum <= bytes_max
+        });
+        within.last().map_or(self.matched, |(last, _)| *last)
+    }
+
     /// Returns whether the leader does not know yet where the logs part.
     pub(crate) fn is_probing(&self) -> bool {
         matches!(self.flow, Flow::Probe { .. })
+    }
+
+    /// Records that a read at the peer waits for this index.
+    pub(crate) fn await_commit(&mut self, index: Index) {
+        self.awaited = self.awaited.max(Some(index)).filter(|index| *index > self.matched);
+    }
+
+    /// Makes an append due if a read waits for committed entries that the peer has not acknowledged.
+    /// Only an append lets it apply them without its own disk.
+    pub(crate) fn note_committed(&mut self, committed: Index) {
+        let awaited = self.awaited.take_if(|index| *index <= committed);
+        self.probe_due |= awaited > Some(self.matched);
     }
 
     /// Returns whether an append may be sent now.

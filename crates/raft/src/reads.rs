@@ -8,12 +8,17 @@
 //! moment. Reads that arrive during a round wait for the next one, all of them together. That begins
 //! when no other is in flight, or earlier if the driver finds the rounds slow.
 //!
+//! A follower may have committed more than the leader, up to the index that was announced to it. So a
+//! round also waits until the leader has committed that index, or the follower has told how far its disk
+//! has come. Reads thus need no sync, even if the cluster cannot commit.
+//!
 //! Answers to an older round confirm nothing, however late they come. A number that the reader
 //! chose, or that a retry used again, would let them.
 
+use crate::admissions::Incarnation;
 use crate::entry::{Index, NodeId};
 use crate::membership::Membership;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The most rounds in flight, which bounds the heartbeats to peers that do not respond.
 pub const READ_ROUNDS_MAX: usize = 32;
@@ -22,15 +27,18 @@ pub const READ_ROUNDS_MAX: usize = 32;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadId(pub u64);
 
-/// A confirmed read. At some moment after it was asked for, exactly the entries up to `index` were
-/// committed.
+/// A confirmed read. Whatever any member had applied when it was asked for is at or before `index`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ReadReady {
     /// The id of the read.
     pub id: ReadId,
-    /// The index that a state must have applied to serve the read.
+    /// The index that a state must have applied to serve the read. It may never be committed, so a
+    /// driver asks again if the read waits for long. The lower index of the two counts.
     pub index: Index,
 }
+
+/// The highest index that each follower's log was allowed to commit by itself.
+pub(crate) type Announced = BTreeMap<(NodeId, Incarnation), Index>;
 
 /// The reads that wait at a leader.
 #[derive(Clone, Debug, Default, Hash)]
@@ -53,6 +61,8 @@ pub(crate) struct Waiter {
 struct Round {
     number: u64,
     index: Index,
+    /// The announcements before the round that `index` may not cover yet.
+    announced: Announced,
     waiters: Vec<Waiter>,
     confirmed_by: BTreeSet<NodeId>,
 }
@@ -73,16 +83,24 @@ impl Reads {
         self.in_flight.len() < rounds_max && !self.waiting.is_empty()
     }
 
-    /// Adds a read that waits for the next round.
+    /// Adds a read that waits for the next round, unless it is a retry of one that does.
     pub(crate) fn wait(&mut self, waiter: Waiter) {
-        self.waiting.push(waiter);
+        if !self.waiting.contains(&waiter) {
+            self.waiting.push(waiter);
+        }
     }
 
     /// Begins a round for all reads that wait; `index` is the current commit index.
-    pub(crate) fn begin(&mut self, index: Index) {
+    pub(crate) fn begin(&mut self, index: Index, announced: Announced) {
         self.round += 1;
         let (number, waiters) = (self.round, std::mem::take(&mut self.waiting));
-        self.in_flight.push_back(Round { number, index, waiters, confirmed_by: BTreeSet::new() });
+        self.in_flight.push_back(Round {
+            number,
+            index,
+            announced,
+            waiters,
+            confirmed_by: BTreeSet::new(),
+        });
     }
 
     /// Counts an answer for its round and the earlier ones.
@@ -94,10 +112,30 @@ impl Reads {
         }
     }
 
-    /// Takes the index and the reads of the oldest round, if a quorum has answered it.
-    pub(crate) fn take_confirmed(&mut self, members: &Membership) -> Option<(Index, Vec<Waiter>)> {
-        let has_quorum = |it: &mut Round| members.is_quorum(|id| it.confirmed_by.contains(&id));
-        self.in_flight.pop_front_if(has_quorum).map(|done| (done.index, done.waiters))
+    /// Takes a follower's durable index from its answer to a round. A later incarnation of its log may
+    /// have lost entries, so it does not speak for the one that got an announcement.
+    pub(crate) fn bound(&mut self, log: (NodeId, Incarnation), round: u64, durable: Index) {
+        let round = if round > self.round { 0 } else { round };
+        for answered in self.in_flight.iter_mut().filter(|it| it.number <= round) {
+            if let Some(announced) = answered.announced.remove(&log) {
+                answered.index = answered.index.max(announced.min(durable));
+            }
+        }
+    }
+
+    /// Takes the index and the reads of the oldest round, if a quorum has answered it, and each
+    /// announcement is bounded or `committed`.
+    pub(crate) fn take_confirmed(
+        &mut self,
+        members: &Membership,
+        committed: Index,
+    ) -> Option<(Index, Vec<Waiter>)> {
+        let is_confirmed = |it: &mut Round| {
+            members.is_quorum(|id| it.confirmed_by.contains(&id))
+                && it.announced.values().all(|index| *index <= committed)
+        };
+        let done = self.in_flight.pop_front_if(is_confirmed)?;
+        Some((done.announced.into_values().fold(done.index, Index::max), done.waiters))
     }
 
     /// Takes all reads that wait, in whatever round.

@@ -53,11 +53,12 @@ impl Role {
         {
             leader.on_campaign(core, message.from);
         }
+        core.silence.note_alive(message.from, core.hard_state.term);
         if let Some(counts) = core.check_incarnation(&message)
             && self.check_term(core, &message)
             && (counts || !message.body.is_counted())
         {
-            let next = self.dispatch(core, message);
+            let next = self.dispatch(core, message, counts);
             self.transition(core, next);
         }
     }
@@ -94,7 +95,9 @@ impl Role {
     fn answer_stale(&mut self, core: &mut Core, message: &Message) {
         let body = match message.body {
             // Not `Rejected`: that would say that this log lacks entries that it may well have.
-            Body::Append { .. } | Body::Heartbeat { .. } => Body::HeartbeatReply { round: 0 },
+            Body::Append { .. } | Body::Heartbeat { .. } => {
+                Body::HeartbeatReply { round: 0, durable: None }
+            }
             Body::Vote { last, .. } => {
                 Body::VoteReply { granted: false, last, candidate: message.incarnation }
             }
@@ -104,7 +107,7 @@ impl Role {
         core.send(message.from, body);
     }
 
-    fn dispatch(&mut self, core: &mut Core, message: Message) -> Transition {
+    fn dispatch(&mut self, core: &mut Core, message: Message, counts: bool) -> Transition {
         let Message { from, term, incarnation, body, .. } = message;
         if body.is_of_leader() && !core.check_leader(from) {
             // A restored voter has voted twice in this term. Both leaders must step down, or this
@@ -142,8 +145,17 @@ impl Role {
             (Body::Commit { commit }, Role::Follower(follower)) => {
                 follower.on_commit(core, from, commit)
             }
-            (Body::ReadReply { id, index, mark }, Role::Follower(follower)) => {
-                follower.on_read_reply(core, id, (index, mark))
+            (Body::CommitIfDurable { index, mark, receiver }, Role::Follower(follower)) => {
+                follower.on_commit_if_durable(core, from, (index, mark), receiver)
+            }
+            (Body::ReadReply { id, index, mark, witnesses }, Role::Follower(follower)) => {
+                follower.on_read_reply(core, id, (index, mark), witnesses)
+            }
+            (Body::WitnessRequest { id, leader }, Role::Follower(follower)) => {
+                follower.on_witness_request(core, from, (id, leader))
+            }
+            (Body::WitnessReply { id }, Role::Follower(follower)) => {
+                follower.on_witness_reply(core, id, (from, incarnation))
             }
             (Body::TimeoutNow, Role::Follower(follower)) => follower.on_timeout_now(core, from),
 
@@ -153,10 +165,12 @@ impl Role {
             (Body::Rejected { prev, hint }, Role::Leader(leader)) => {
                 leader.on_rejected(core, from, incarnation, prev, hint)
             }
-            (Body::HeartbeatReply { round }, Role::Leader(leader)) => {
-                leader.on_heartbeat_reply(core, from, round)
+            (Body::HeartbeatReply { round, durable }, Role::Leader(leader)) => {
+                leader.on_heartbeat_reply(core, (from, incarnation), round, durable)
             }
-            (Body::ReadRequest { id }, Role::Leader(leader)) => leader.on_read_request(from, id),
+            (Body::ReadRequest { id, proof }, Role::Leader(leader)) => {
+                leader.on_read_request(core, (from, counts), id, proof)
+            }
             // A late answer to an earlier role, or a message of the leader that this role does not
             // need.
             _ => Transition::Stay,
@@ -175,6 +189,11 @@ impl Role {
         let granted = term > ours && is_up_to_date && !self.protects_leader(core, from);
         let term = if granted { term } else { ours };
         core.send_in(term, from, Body::PreVoteReply { granted });
+        if let Role::Candidate(candidate) = self
+            && !is_up_to_date
+        {
+            candidate.ask_again(core, from);
+        }
         Transition::Stay
     }
 

@@ -245,6 +245,7 @@ impl EventLoop {
             self.expiry_time = Duration::ZERO;
             // After a pause time goes on from now: a burst of ticks would only start elections.
             let is_late = began > self.next_tick + self.tick;
+            self.inputs.extend(is_late.then_some(Input::Resumed));
             self.next_tick = if is_late { began } else { self.next_tick } + self.tick;
         }
         self.batching.gather(&mut self.inputs, proposes(&self.replica), began);

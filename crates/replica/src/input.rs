@@ -14,6 +14,8 @@ use store::{CommandValues, LeaseId};
 pub enum Input {
     /// A tick of time passed.
     Tick,
+    /// Ticks were skipped, because the process did not run.
+    Resumed,
     /// This second of Unix time has begun since the last round.
     Second(u64),
     /// The backup archive has the entries up to this one.

@@ -46,6 +46,7 @@ impl MemoryMember {
             id,
             election_ticks: 6,
             heartbeat_ticks: 2,
+            silence_ticks_min: None,
             seed: draw,
             pre_vote: true,
             check_quorum: true,

@@ -337,6 +337,10 @@ impl Replica {
         while self.unsupported.is_none() {
             self.on_leadership_change(outbox);
             self.raise_feature_level();
+            if self.context.state.feature_level() >= FeatureLevel::FAST_PATHS {
+                self.context.node.use_fast_paths();
+            }
+            self.propose_time_records();
             self.checkpoints.propose_if_needed(&mut self.context);
             self.propose(outbox);
             self.health.measure_lag(&mut self.context);

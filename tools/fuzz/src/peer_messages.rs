@@ -42,6 +42,7 @@ impl Receiver {
             id: NodeId(1),
             election_ticks: 5,
             heartbeat_ticks: 1,
+            silence_ticks_min: Some(3),
             seed: 1,
             pre_vote: true,
             check_quorum: true,
@@ -100,6 +101,26 @@ fn position(input: &mut Input<'_>) -> Position {
     Position::new(Term(number(input)), Index(number(input)))
 }
 
+fn read(input: &mut Input<'_>) -> Body {
+    let id = ReadId(number(input));
+    match input.byte() % 6 {
+        0 => Body::ReadRequest { id, proof: raft::Proof::Round },
+        1 => Body::ReadRequest { id, proof: raft::Proof::Witnesses },
+        2 => Body::ReadRequest { id, proof: raft::Proof::Either },
+        3 => Body::WitnessRequest { id, leader: peer(input) },
+        4 => Body::WitnessReply { id },
+        _ => Body::ReadReply {
+            id,
+            index: Index(number(input)),
+            mark: raft::Mark::of_number(number(input)),
+            witnesses: raft::Witnesses {
+                needed: usize::from(input.byte() % 3),
+                among: vec![(peer(input), Incarnation::default())],
+            },
+        },
+    }
+}
+
 fn message(input: &mut Input<'_>) -> Message {
     let from = peer(input);
     let term = Term(number(input));
@@ -120,16 +141,16 @@ fn message(input: &mut Input<'_>) -> Message {
         6 => Body::Appended { matched: Index(number(input)) },
         7 => Body::Rejected { prev: Index(number(input)), hint: position(input) },
         8 => Body::Heartbeat { commit: Index(number(input)), round: number(input) },
-        9 => Body::HeartbeatReply { round: number(input) },
-        10 => Body::Commit { commit: Index(number(input)) },
-        11 => match input.byte() % 2 {
-            0 => Body::ReadRequest { id: ReadId(number(input)) },
-            _ => Body::ReadReply {
-                id: ReadId(number(input)),
+        9 => Body::HeartbeatReply { round: number(input), durable: Some(Index(number(input))) },
+        10 => match input.byte() % 2 {
+            0 => Body::Commit { commit: Index(number(input)) },
+            _ => Body::CommitIfDurable {
                 index: Index(number(input)),
                 mark: raft::Mark::of_number(number(input)),
+                receiver: Incarnation::default(),
             },
         },
+        11 => read(input),
         _ => Body::TimeoutNow,
     };
     Message { from, to: NodeId(1), term, incarnation: Incarnation::default(), body }

@@ -33,6 +33,10 @@ pub enum Mark {
     ReadBeforeFirstCommit,
     /// A follower's read is confirmed by its leader.
     FollowerRead,
+    /// A follower's read needs the responses of other followers.
+    ReadNeedsWitnesses,
+    /// A follower commits an entry before its leader does.
+    FollowerCommitsFirst,
     /// Leadership is transferred.
     Transferred,
     /// A transfer is given up.
@@ -277,7 +281,7 @@ pub enum Mark {
 
 impl Mark {
     /// All marks. Every one of them is required of a set of runs.
-    pub const ALL: [Mark; 135] = [
+    pub const ALL: [Mark; 137] = [
         Mark::OldTail,
         Mark::Conflict,
         Mark::LongConflict,
@@ -293,6 +297,8 @@ impl Mark {
         Mark::AppliedAndForgotten,
         Mark::ReadBeforeFirstCommit,
         Mark::FollowerRead,
+        Mark::ReadNeedsWitnesses,
+        Mark::FollowerCommitsFirst,
         Mark::Transferred,
         Mark::TransferGivenUp,
         Mark::FetchForPeer,

@@ -281,6 +281,12 @@ impl MemberSettings {
         self.inflight_bytes_max < bytes || self.append_bytes_max.max(self.tail_bytes_max) < bytes
     }
 
+    /// Returns the shortest silence after which a follower suspects its leader: two and a half
+    /// heartbeats and 250 ms, as in the server.
+    pub fn silence_ticks_min(&self) -> Option<u32> {
+        Some((self.heartbeat_ticks * 5 / 2).max((250_000 / self.tick) as u32))
+    }
+
     /// Returns the shortest election timeout of a follower.
     pub fn election(&self) -> Micros {
         self.tick * u64::from(self.election_ticks)

@@ -13,6 +13,7 @@ fn candidate(restored: Restored) -> Node {
         id: OWN,
         election_ticks: 10,
         heartbeat_ticks: 1,
+        silence_ticks_min: None,
         seed: 1,
         pre_vote: false,
         check_quorum: true,
@@ -87,7 +88,7 @@ fn a_new_connection_takes_back_commits_that_were_not_sent() {
 fn an_incarnation_numbered_0_ends_no_leader() {
     let own = incarnation(1, 11);
     let mut node = candidate(Restored { incarnation: own, ..Restored::default() });
-    node.step(message(PEER, incarnation(0, 5), Body::HeartbeatReply { round: 0 }));
+    node.step(message(PEER, incarnation(0, 5), Body::HeartbeatReply { round: 0, durable: None }));
     node.step(vote(&node, OTHER, incarnation(1, 33)));
     assert_eq!(node.status().role, RoleName::Leader);
 }

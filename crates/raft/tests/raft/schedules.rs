@@ -52,6 +52,7 @@ fn run(seed: u64) -> [u64; 4] {
     let mut cluster = Cluster::with_names(size, named, |config| {
         config.seed = seed;
         config.pre_vote = pre_vote;
+        config.silence_ticks_min = seed.is_multiple_of(2).then_some(7);
         config.check_quorum = check_quorum;
         if small {
             // Tiny limits: one entry in an append, two in flight, nothing kept in memory.
@@ -73,7 +74,12 @@ fn run(seed: u64) -> [u64; 4] {
         purges: rng.one_in(2),
         cut: Vec::new(),
     };
+    // From the start, in the middle one member after another, or never.
+    let fast_from = *rng.pick(&[0, 0, 0, 2000, 6000]);
     for step in 0..6000 {
+        if step >= fast_from {
+            cluster.use_fast_paths(*rng.pick(&cluster.ids()));
+        }
         random_step(&mut cluster, &mut rng, &mut faults, step);
     }
     heal_and_make_progress(&mut cluster);

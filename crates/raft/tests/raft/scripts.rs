@@ -38,11 +38,12 @@ type Outcome = Result<(), Box<dyn Error>>;
 /// A script's cluster. Commands:
 ///
 /// - `cluster [nodes=3] [pre_vote=true] [check_quorum=true] [append_bytes_max=] ...`;
-///   `incarnations=true`: members name their logs, and admit those of others.
+///   `incarnations=true`: members name their logs, and admit those of others; `fast_paths=true`;
+///   `silence=TICKS`: the shortest silence of a leader that is suspected.
 /// - `lead ID`: makes a member the leader, everything delivered.
 /// - `tick ID [N]`, `campaign ID` (ticks until it asks or campaigns), `propose ID WORD...`,
 ///   `read ID N`, `overlap ID`, `transfer ID [TO]`,
-///   `disconnect ID PEER`, `connect ID PEER`, `contact ID PEER`.
+///   `disconnect ID PEER`, `connect ID PEER`, `contact ID PEER`, `alive ID PEER`, `resume ID`.
 /// - `join ID`: starts a new member; `change ID VOTER... [learners=ID,...]`: asks a leader for these
 ///   members; `members [ID]`: who they are, as each log says.
 /// - `deliver [FILTER]`: what is on its way now; `stabilize`: until nothing is on its way.
@@ -202,6 +203,15 @@ impl Script {
                 }
                 None
             }
+            "resume" => {
+                self.cluster.with(id, Node::resumed);
+                None
+            }
+            "alive" => {
+                let peer = act.id(1)?;
+                self.cluster.with(id, |node| node.alive(peer));
+                None
+            }
             "contact" => {
                 let peer = act.id(1)?;
                 self.cluster.with(id, |node| node.contact(peer));
@@ -233,19 +243,25 @@ impl Script {
         let inflight_bytes_max = act.key("inflight_bytes_max", 1 << 20)?;
         let tail_bytes_max = act.key("tail_bytes_max", 1 << 20)?;
         let incarnations = act.key("incarnations", false)?;
+        let silence = act.keys.get("silence").map(|ticks| ticks.parse()).transpose()?;
+        let election_ticks = act.key("election", 10)?;
         self.cluster = Cluster::with_names(size, incarnations, |config| {
+            (config.election_ticks, config.silence_ticks_min) = (election_ticks, silence);
             config.pre_vote = pre_vote;
             config.check_quorum = check_quorum;
             config.append_bytes_max = append_bytes_max;
             config.inflight_bytes_max = inflight_bytes_max;
             config.tail_bytes_max = tail_bytes_max;
         });
+        if act.key("fast_paths", false)? {
+            self.cluster.ids().into_iter().for_each(|id| self.cluster.use_fast_paths(id));
+        }
         Ok(())
     }
 
     fn campaign(&mut self, id: NodeId) -> Outcome {
         let term = self.cluster.status(id).ok_or("it does not run")?.term;
-        for _ in 0..40 {
+        for _ in 0..4 * self.cluster.template.election_ticks {
             self.cluster.tick(id);
             let now = self.cluster.status(id).expect("it runs");
             if now.term > term || now.role == RoleName::PreCandidate {
@@ -431,6 +447,11 @@ impl Script {
         let index = |key| act.key(key, 0).map(Index);
         let position = |key: &str| position(act.keys.get(key).copied().unwrap_or("0@0"));
         let granted = act.key("granted", true)?;
+        // `start` gives another incarnation to the log that the message is about.
+        let log_of = |id| {
+            let known = self.cluster.incarnation(id);
+            act.key("start", known.start).map(|start| Incarnation { start, ..known })
+        };
         let body = match *act.words.get(3).ok_or("which type?")? {
             "PreVote" => Body::PreVote { last: position("last")?, is_in_every_quorum: false },
             "PreVoteReply" => Body::PreVoteReply { granted },
@@ -460,18 +481,35 @@ impl Script {
             "Heartbeat" => {
                 Body::Heartbeat { commit: index("commit")?, round: act.key("round", 0)? }
             }
-            "HeartbeatReply" => Body::HeartbeatReply { round: act.key("round", 0)? },
+            "HeartbeatReply" => Body::HeartbeatReply {
+                round: act.key("round", 0)?,
+                durable: act.keys.contains_key("durable").then_some(index("durable")?),
+            },
             "Commit" => Body::Commit { commit: index("commit")? },
-            "ReadRequest" => Body::ReadRequest { id: ReadId(act.key("id", 0)?) },
+            "ReadRequest" => {
+                Body::ReadRequest { id: ReadId(act.key("id", 0)?), proof: Proof::Round }
+            }
             "ReadReply" => Body::ReadReply {
                 id: ReadId(act.key("id", 0)?),
                 index: index("index")?,
                 mark: None,
+                witnesses: Witnesses::default(),
             },
+            "CommitIfDurable" => {
+                let leader = self.cluster.members[&from].node.as_ref().ok_or("it does not run")?;
+                let mark = leader.lineage().at(index("index")?);
+                let mark = Mark::of_number(act.key("mark", Mark::number(mark))?);
+                Body::CommitIfDurable { index: index("index")?, mark, receiver: log_of(to)? }
+            }
+            "WitnessReply" => Body::WitnessReply { id: ReadId(act.key("id", 0)?) },
             "TimeoutNow" => Body::TimeoutNow,
             other => return Err(format!("no message {other}").into()),
         };
-        let incarnation = self.cluster.incarnation(from);
+        let incarnation = if matches!(body, Body::CommitIfDurable { .. }) {
+            self.cluster.incarnation(from)
+        } else {
+            log_of(from)?
+        };
         let message = Message { from, to, term, incarnation, body };
         self.cluster.with(to, |node| node.step(message));
         Ok(())

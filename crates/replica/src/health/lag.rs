@@ -36,6 +36,8 @@ impl Lag {
     }
 
     pub(crate) fn on_confirmed(&mut self, index: Index) {
+        // An index of an earlier leader may lie beyond the log of this one.
+        self.confirmed.iter_mut().for_each(|(_, earlier)| *earlier = index.min(*earlier));
         self.confirmed.extend(self.asked_at.take().map(|at| (at, index)));
     }
 

@@ -67,6 +67,10 @@ pub(crate) struct Leases {
     held: BTreeMap<NodeId, (Index, Renew)>,
     /// Members that asked what this one knows, and are yet to be told.
     asked_by: BTreeMap<NodeId, LeaseAgesRequest>,
+    /// Leases whose grant this leader has proposed, each with an index at or after that entry.
+    granting: BTreeMap<LeaseId, Index>,
+    /// At or after the last step of following that this leader has proposed. It may be a fence.
+    last_following_step: Index,
     /// Leases whose revocation this leader has proposed, for whomever, with the number of such entries that are not
     /// applied. A grant of the same id may follow each.
     revoking: BTreeMap<LeaseId, usize>,
@@ -106,6 +110,8 @@ impl Leases {
             recovers_since: None,
             held: BTreeMap::new(),
             asked_by: BTreeMap::new(),
+            granting: BTreeMap::new(),
+            last_following_step: Index(0),
             revoking: BTreeMap::new(),
             expiring: BTreeSet::new(),
             expired: 0,

@@ -8,12 +8,12 @@ use crate::leases::{
 use crate::outbox::Outbox;
 use crate::peer::message::PeerMessage;
 use crate::reply::{LeaseQuery, Reply};
-use crate::state::entry::{Proposal, revoked_lease};
+use crate::state::entry::{Proposal, granted_lease, is_of_following, revoked_lease};
 use crate::state::feature_level::FeatureLevel;
 use crate::state::kind::RequestKind;
 use bytes::Bytes;
 use proto::etcdserverpb::LeaseRevokeRequest;
-use raft::{Membership, NodeId, Status, Term};
+use raft::{Index, Membership, NodeId, Status, Term};
 use std::time::Duration;
 use store::{LeaseId, Revision};
 
@@ -90,6 +90,8 @@ impl Leases {
         }
         self.leadership = (leader, term);
         self.held.clear();
+        self.granting.clear();
+        self.last_following_step = Index(0);
         self.revoking.clear();
         self.expiring.clear();
         self.led_since = self.clock.now();
@@ -115,15 +117,22 @@ impl Leases {
         }
     }
 
-    /// Notes the leases that entries revoke which this leader is about to propose.
-    pub(crate) fn note_revocations(&mut self, entries: &[Bytes]) {
+    /// Notes what the entries which this leader is about to propose may do to leases. A follower may
+    /// acknowledge them before they are applied here.
+    pub(crate) fn note_proposed(&mut self, context: &Context, entries: &[Bytes]) {
+        let last = Index(context.status().last.index.0 + entries.len() as u64);
         self.note_revoking(entries.iter().filter_map(revoked_lease));
+        self.granting.extend(entries.iter().filter_map(granted_lease).map(|lease| (lease, last)));
+        if entries.iter().any(is_of_following) {
+            self.last_following_step = last;
+        }
     }
 
     /// Answers those who waited too long, and asks the leader how old leases are if this member has stood still, or
     /// could not keep a renewal.
     pub(crate) fn tick(&mut self, context: &mut Context, outbox: &mut Outbox) {
         self.renewals.tick();
+        self.granting.retain(|_, index| *index > context.state.applied().index);
         self.times.note_applied(context.state.applied().index);
         let leader = context.status().leader;
         let Leases { clock, knowledge, times, .. } = self;
@@ -301,17 +310,20 @@ impl Leases {
         let Renew { term, round, leases, asked, .. } = renew;
         self.renew(&leases);
         let Leases { clock, times, revoking, last, .. } = &*self;
+        let applied = context.state.applied().index;
+        let is_granting = |lease| self.granting.get(&lease).is_some_and(|index| *index > applied);
         let renewed = leases.into_iter().map(|lease| match context.state.lease(lease) {
-            _ if !is_primary(context) => UNDECIDED,
-            None if !is_current => UNDECIDED,
+            _ if !is_primary(context) || self.last_following_step > applied => UNDECIDED,
+            None if !is_current || is_granting(lease) => UNDECIDED,
             None => NONE,
             Some(_) if revoking.contains_key(&lease) => UNDECIDED,
             Some(found) => found.ttl,
         });
         let millis_left = |lease| match times.remaining(lease, clock.now()) {
             _ if !is_current => UNDECIDED,
+            None if is_granting(lease) => UNDECIDED,
             None => NONE,
-            Some(_) if !self.is_ready() => UNDECIDED,
+            Some(_) if !self.is_ready() || revoking.contains_key(&lease) => UNDECIDED,
             Some(left) => left / 1000,
         };
         let statuses = Some(renewed.chain(asked.into_iter().map(millis_left)).collect());

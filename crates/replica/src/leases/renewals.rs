@@ -13,7 +13,7 @@ const RESEND_TICKS: u64 = 4;
 
 /// The status of a lease that does not exist.
 pub(crate) const NONE: i64 = -1;
-/// The status of a lease that is being revoked, or whose age a new leader does not know yet. The
+/// The status of a lease that is being granted or revoked, or whose age a new leader does not know yet. The
 /// request is repeated at the next tick.
 pub(crate) const UNDECIDED: i64 = -2;
 

@@ -5,13 +5,12 @@ use crate::checkpoint::chunk::{Chunk, ChunkId};
 use crate::checkpoint::digests::StateDigest;
 use crate::health::vitals::Vitals;
 use crate::leases::{LeaseAges, LeaseAgesRequest, Renew, Renewed};
+use crate::peer::raft_wire::{decode_raft, encode_raft};
 use crate::peer::standing::Standing;
 use crate::state::entry::{Header, UnknownEntry};
 use bytes::Bytes;
 use proto::fields;
-use raft::{
-    Body, Entry, EntryKind, Incarnation, Index, Mark, Message, NodeId, Position, ReadId, Term,
-};
+use raft::{Body, Incarnation, Index, Message, NodeId, Term};
 use std::fmt;
 use wire::peer as pb;
 
@@ -72,6 +71,9 @@ impl PeerMessage {
         match self {
             PeerMessage::Raft(Message { body: Body::Append { entries, .. }, .. }) => {
                 entries.iter().map(|entry| entry.payload.len() + 64).sum::<usize>() + 128
+            }
+            PeerMessage::Raft(Message { body: Body::ReadReply { witnesses, .. }, .. }) => {
+                40 * witnesses.among.len() + 128
             }
             PeerMessage::Raft(_) => 128,
             PeerMessage::Forward { proposals, .. } => {
@@ -252,52 +254,6 @@ fn decode_chunk_id(id: &pb::ChunkRequest) -> ChunkId {
     ChunkId { checkpoint: Index(id.checkpoint), file: id.file, offset: id.offset }
 }
 
-fn encode_raft(message: Message) -> pb::Raft {
-    use pb::raft::Body as Wire;
-    let position = |at: Position| Some(pb::Position { term: at.term.0, index: at.index.0 });
-    let body = match message.body {
-        Body::PreVote { last, is_in_every_quorum } => {
-            Wire::PreVote(pb::PreVote { last: position(last), is_in_every_quorum })
-        }
-        Body::PreVoteReply { granted } => Wire::PreVoteReply(pb::PreVoteReply { granted }),
-        Body::Vote { last, transfer, is_in_every_quorum } => {
-            Wire::Vote(pb::Vote { last: position(last), transfer, is_in_every_quorum })
-        }
-        Body::VoteReply { granted, last, candidate } => Wire::VoteReply(pb::VoteReply {
-            granted,
-            last: position(last),
-            incarnation_start: candidate.start,
-            incarnation_id: candidate.id,
-        }),
-        Body::Append { prev, prev_mark, entries, commit } => Wire::Append(pb::Append {
-            prev_mark: Mark::number(prev_mark),
-            prev: position(prev),
-            entries: entries.into_iter().map(encode_entry).collect(),
-            commit: commit.0,
-        }),
-        Body::Appended { matched } => Wire::Appended(pb::Appended { matched: matched.0 }),
-        Body::Rejected { prev, hint } => {
-            Wire::Rejected(pb::Rejected { prev: prev.0, hint: position(hint) })
-        }
-        Body::Heartbeat { commit, round } => {
-            Wire::Heartbeat(pb::Heartbeat { commit: commit.0, round })
-        }
-        Body::HeartbeatReply { round } => Wire::HeartbeatReply(pb::HeartbeatReply { round }),
-        Body::Commit { commit } => Wire::Commit(pb::Commit { commit: commit.0 }),
-        Body::ReadRequest { id } => Wire::ReadRequest(pb::ReadRequest { id: id.0 }),
-        Body::ReadReply { id, index, mark } => {
-            Wire::ReadReply(pb::ReadReply { id: id.0, index: index.0, mark: Mark::number(mark) })
-        }
-        Body::TimeoutNow => Wire::TimeoutNow(pb::TimeoutNow {}),
-    };
-    pb::Raft { from: message.from.0, to: message.to.0, term: message.term.0, body: Some(body) }
-}
-
-fn encode_entry(entry: Entry) -> pb::Entry {
-    let kind = u32::from(entry.kind.number());
-    pb::Entry { term: entry.at.term.0, index: entry.at.index.0, kind, payload: entry.payload }
-}
-
 /// Something a peer sent that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unreadable {
@@ -335,67 +291,15 @@ impl fmt::Display for Unreadable {
 }
 
 /// A message that says nothing; who assembles frames has named those of newer releases.
-fn nothing() -> Unreadable {
+pub(super) fn nothing() -> Unreadable {
     Unreadable::Message { kind: "none".to_owned() }
-}
-
-fn decode_raft(message: pb::Raft, incarnation: Incarnation) -> Result<Message, Unreadable> {
-    use pb::raft::Body as Wire;
-    let position = |at: Option<pb::Position>| {
-        at.map_or(Position::default(), |at| Position::new(Term(at.term), Index(at.index)))
-    };
-    let body = match message.body.ok_or_else(nothing)? {
-        Wire::PreVote(body) => {
-            Body::PreVote { last: position(body.last), is_in_every_quorum: body.is_in_every_quorum }
-        }
-        Wire::PreVoteReply(body) => Body::PreVoteReply { granted: body.granted },
-        Wire::Vote(body) => Body::Vote {
-            last: position(body.last),
-            transfer: body.transfer,
-            is_in_every_quorum: body.is_in_every_quorum,
-        },
-        Wire::VoteReply(body) => {
-            let (start, id) = (body.incarnation_start, body.incarnation_id);
-            let candidate = Incarnation { start, id };
-            Body::VoteReply { granted: body.granted, last: position(body.last), candidate }
-        }
-        Wire::Append(body) => Body::Append {
-            prev: position(body.prev),
-            prev_mark: Mark::of_number(body.prev_mark),
-            entries: body.entries.into_iter().map(decode_entry).collect::<Result<_, _>>()?,
-            commit: Index(body.commit),
-        },
-        Wire::Appended(body) => Body::Appended { matched: Index(body.matched) },
-        Wire::Rejected(body) => {
-            Body::Rejected { prev: Index(body.prev), hint: position(body.hint) }
-        }
-        Wire::Heartbeat(body) => Body::Heartbeat { commit: Index(body.commit), round: body.round },
-        Wire::HeartbeatReply(body) => Body::HeartbeatReply { round: body.round },
-        Wire::Commit(body) => Body::Commit { commit: Index(body.commit) },
-        Wire::ReadRequest(body) => Body::ReadRequest { id: ReadId(body.id) },
-        Wire::ReadReply(body) => Body::ReadReply {
-            id: ReadId(body.id),
-            index: Index(body.index),
-            mark: Mark::of_number(body.mark),
-        },
-        Wire::TimeoutNow(_) => Body::TimeoutNow,
-    };
-    let (from, to) = (NodeId(message.from), NodeId(message.to));
-    Ok(Message { from, to, term: Term(message.term), incarnation, body })
-}
-
-/// An entry of a kind that only a newer release knows cannot be passed on as something else.
-fn decode_entry(entry: pb::Entry) -> Result<Entry, Unreadable> {
-    let kind = u8::try_from(entry.kind).ok().and_then(EntryKind::of_number);
-    let kind = kind.ok_or(Unreadable::Entry { kind: entry.kind })?;
-    let at = Position::new(Term(entry.term), Index(entry.index));
-    Ok(Entry { at, kind, payload: entry.payload })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::leases::{LeaseAge, Relay, Remembers, RenewalId};
+    use raft::{Entry, EntryKind, Mark, Position, Proof, ReadId, Witnesses};
     use std::time::Duration;
     use store::LeaseId;
 
@@ -419,10 +323,21 @@ mod tests {
             Body::Appended { matched: Index(7) },
             Body::Rejected { prev: Index(8), hint: at },
             Body::Heartbeat { commit: Index(7), round: 9 },
-            Body::HeartbeatReply { round: 9 },
+            Body::HeartbeatReply { round: 9, durable: None },
+            Body::HeartbeatReply { round: 9, durable: Some(Index(0)) },
             Body::Commit { commit: Index(7) },
-            Body::ReadRequest { id: ReadId(u64::MAX) },
-            Body::ReadReply { id: ReadId(1), index: Index(7), mark: Mark::of_number(9) },
+            Body::CommitIfDurable { index: Index(7), mark: Mark::of_number(9), receiver: LIFE },
+            Body::ReadRequest { id: ReadId(u64::MAX), proof: Proof::Round },
+            Body::ReadRequest { id: ReadId(1), proof: Proof::Witnesses },
+            Body::ReadRequest { id: ReadId(1), proof: Proof::Either },
+            Body::ReadReply {
+                id: ReadId(1),
+                index: Index(7),
+                mark: Mark::of_number(9),
+                witnesses: Witnesses { needed: 2, among: vec![(NodeId(u64::MAX), LIFE); 9] },
+            },
+            Body::WitnessRequest { id: ReadId(1), leader: NodeId(3) },
+            Body::WitnessReply { id: ReadId(1) },
             Body::TimeoutNow,
         ]
     }

@@ -6,5 +6,6 @@ pub(crate) mod histories;
 pub(crate) mod log_identities;
 pub(crate) mod message;
 pub(crate) mod queue;
+mod raft_wire;
 pub(crate) mod standing;
 pub(crate) mod supported_levels;

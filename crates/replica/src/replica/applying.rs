@@ -95,6 +95,7 @@ impl Replica {
             (Some(lease), _) => self.leases.on_applied(&self.context, lease, made),
             (None, _) => {}
         }
+        self.complete_time_records();
         self.checkpoints.freeze_if_due(&mut self.context);
         let (Some(Waiter { request, physical }), Some(reply)) = (self.waiter.take(), reply) else {
             return;

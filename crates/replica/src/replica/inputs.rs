@@ -16,6 +16,7 @@ impl Replica {
     pub(super) fn take(&mut self, input: Input, outbox: &mut Outbox) {
         match input {
             Input::Tick => self.tick(outbox),
+            Input::Resumed => self.context.node.resumed(),
             Input::Second(second) => self.record_time(second),
             Input::Archived(index) => self.archiving.archived = index,
             Input::CheckpointWanted => self.checkpoints.request_after(0, &self.context),
@@ -123,6 +124,7 @@ impl Replica {
         for (request, reply) in self.context.proposals.take_expired(self.context.now) {
             self.context.reply(outbox, request, reply);
         }
+        self.reads.tick(self.context.limits.heartbeat);
         for request in self.reads.take_expired(self.context.now) {
             self.context.reply(outbox, request, Reply::TimedOut);
         }
@@ -188,7 +190,10 @@ impl Replica {
             PeerMessage::Readiness(readiness) => {
                 self.member_changes.readiness.on_response(from, readiness)
             }
-            PeerMessage::Vitals(vitals) => self.health.on_vitals(&self.context, from, vitals),
+            PeerMessage::Vitals(vitals) => {
+                self.context.node.alive(from);
+                self.health.on_vitals(&self.context, from, vitals)
+            }
             PeerMessage::StateDigest(digest) => {
                 self.skip_unreadable((from, digest.checkpoint), outbox);
                 self.checkpoints.on_digest(&self.context, from, digest, outbox)

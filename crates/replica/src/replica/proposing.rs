@@ -67,7 +67,7 @@ impl Replica {
         }
         let own = self.space.take_writes(&mut self.context, leader, term, outbox);
         let mut all: Vec<Bytes> = forwarded.into_iter().chain(own).collect();
-        self.leases.note_revocations(&all);
+        self.leases.note_proposed(&self.context, &all);
         self.member_changes.judge(&self.context, &self.health, &mut all);
         self.context.node.propose(all).expect("it leads and hands nothing over");
     }

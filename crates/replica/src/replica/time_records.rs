@@ -6,16 +6,19 @@ use crate::space::disk::DiskLevel;
 use crate::state::entry::Proposal;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::kind::RequestKind;
-use raft::{Index, Term};
+use raft::{Index, Position, Term};
+use std::collections::VecDeque;
 use wire::log::TimeRecord;
 
 /// The part of time records that is not replicated.
 #[derive(Debug, Default)]
 pub(super) struct TimeRecords {
     /// The last entry that needs no further record from this member.
-    covered: Index,
-    /// A record that could not be proposed, as during a transfer of leadership, and its term.
-    refused: Option<(Term, TimeRecord)>,
+    covered: Position,
+    /// Seconds that have begun, each with the last entry that a follower may have applied by then.
+    begun: VecDeque<(Position, u64)>,
+    /// Records that are not proposed yet, as during a transfer of leadership, each with its term.
+    due: VecDeque<(Term, TimeRecord)>,
     /// See [`crate::ReadState::dated`].
     pub(super) dated: TimeRecord,
 }
@@ -37,38 +40,51 @@ impl Replica {
         }
     }
 
-    /// Records the state as that of a second which has just begun, if this member leads and has
-    /// applied anything since its last record.
+    /// Notes that a second has just begun, if this member leads and anything was written since its last
+    /// record. The state of that second includes every write that a follower may have acknowledged.
     pub(super) fn record_time(&mut self, second: u64) {
-        let (context, records) = (&mut self.context, &mut self.time_records);
-        let (applied, archived) = (context.state.applied(), self.archiving.archived);
+        let (context, records) = (&self.context, &mut self.time_records);
+        let at = Position::new(context.state.applied().term, context.node.read_index());
         // The other members check their archive once they know of the first upload.
-        let has_begun_backup = archived > Index(0) && context.state.cluster().archived == Index(0);
-        if applied.index <= records.covered && !has_begun_backup
-            || !context.leads(applied.term)
+        let has_begun_backup =
+            self.archiving.archived > Index(0) && context.state.cluster().archived == Index(0);
+        if at <= records.covered && !has_begun_backup
+            || !context.leads(at.term)
             || context.state.feature_level() < FeatureLevel::TIMES
             || self.space.disk.level() == DiskLevel::Exhausted
         {
             return;
         }
-        let record = TimeRecord {
-            second: self.health.agreed_second(second),
-            revision: context.state.revision().0,
-            index: applied.index.0,
-            archived: archived.0,
-        };
-        // The writes of a refused record keep its second.
-        let refused = records.refused.take().filter(|(term, _)| *term == applied.term);
-        let record = refused.map_or(record, |(_, it)| it);
-        let entry = Proposal::new(RequestKind::TimeRecord, &record);
-        if context.node.propose(vec![entry.encode(context.proposals.next_origin())]).is_err() {
-            records.refused = Some((applied.term, record));
-        } else if record.index < applied.index.0 {
-            self.record_time(second);
-        } else {
-            // A record does not call for another one, or an idle cluster would write forever.
-            let last = context.node.status().last.index;
-            records.covered = if last == applied.index.next() { last } else { applied.index };
+        records.covered = at;
+        records.begun.push_back((at, self.health.agreed_second(second)));
+        self.complete_time_records();
+    }
+
+    /// Completes the records of the seconds whose last entry has just been applied.
+    pub(super) fn complete_time_records(&mut self) {
+        let (state, records) = (&self.context.state, &mut self.time_records);
+        while let Some((at, second)) = records.begun.pop_front_if(|(at, _)| *at <= state.applied())
+        {
+            let (revision, archived) = (state.revision().0, self.archiving.archived.0);
+            let record = TimeRecord { second, revision, index: at.index.0, archived };
+            records.due.extend((at == state.applied()).then_some((at.term, record)));
+        }
+    }
+
+    /// Proposes the complete records of this leader's term.
+    pub(super) fn propose_time_records(&mut self) {
+        let (context, records) = (&mut self.context, &mut self.time_records);
+        while let Some((term, record)) = records.due.front() {
+            if context.leads(*term) {
+                let entry = Proposal::new(RequestKind::TimeRecord, record);
+                let entries = vec![entry.encode(context.proposals.next_origin())];
+                let Ok(at) = context.node.propose(entries) else { return };
+                // A record does not call for another one, or an idle cluster would write forever.
+                if at.index == records.covered.index.next() {
+                    records.covered = at;
+                }
+            }
+            records.due.pop_front();
         }
     }
 }

@@ -3,6 +3,7 @@
 use crate::reply::RequestId;
 use raft::{Index, Node, READ_ROUNDS_MAX, ReadId, ReadReady};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
 /// The time for which new reads wait behind a confirmation, in order to share the next one. Between
@@ -15,6 +16,8 @@ const SHARING_TIME: Duration = Duration::from_millis(5);
 struct Waiter {
     request: RequestId,
     deadline: u64,
+    /// The first confirmation that was asked for after the read arrived. Later ones count too.
+    first: ReadId,
 }
 
 /// All reads of this member. Those that arrive during a confirmation share the next one.
@@ -28,13 +31,15 @@ pub(crate) struct Reads {
     asked_at: Duration,
     /// The latest round of this leader, and the time at which it began.
     round: (Option<u64>, Duration),
+    /// Whether a confirmation is due for the reads in `confirmed`.
+    is_repeat_due: bool,
     /// Confirmed, but not applied that far yet.
     confirmed: BTreeMap<Index, Vec<Waiter>>,
 }
 
 impl Reads {
     pub(crate) fn push(&mut self, request: RequestId, deadline: u64) {
-        self.waiting.push(Waiter { request, deadline });
+        self.waiting.push(Waiter { request, deadline, first: ReadId(self.last_id + 1) });
     }
 
     pub(crate) fn set_time(&mut self, now: Duration) {
@@ -46,11 +51,11 @@ impl Reads {
         let is_slow = |since: Duration| self.now >= since + SHARING_TIME;
         let may_overlap = is_slow(self.asked_at) && self.asked.len() < READ_ROUNDS_MAX;
         let id = ReadId(self.last_id + 1);
-        if !self.waiting.is_empty()
+        if (!self.waiting.is_empty() || self.is_repeat_due)
             && (self.asked.is_empty() || may_overlap)
             && node.read(id).is_ok()
         {
-            (self.last_id, self.asked_at) = (id.0, self.now);
+            (self.last_id, self.asked_at, self.is_repeat_due) = (id.0, self.now, false);
             self.asked.insert(id, std::mem::take(&mut self.waiting));
         }
         if self.round.0 != node.read_round() {
@@ -68,9 +73,19 @@ impl Reads {
         due.filter(|at| *at > self.now).min()
     }
 
+    /// Asks again for confirmed reads that still wait after `interval`. Their index may be one that the
+    /// cluster cannot commit or the next leader lacks, and the next one lower.
+    pub(crate) fn tick(&mut self, interval: Duration) {
+        let waits = self.confirmed.values().any(|waiters| !waiters.is_empty());
+        self.is_repeat_due = waits && self.asked.is_empty() && self.now >= self.asked_at + interval;
+    }
+
     /// A confirmation came in.
     pub(crate) fn confirmed(&mut self, ready: ReadReady) {
-        if let Some(waiters) = self.asked.remove(&ready.id) {
+        if let Some(mut waiters) = self.asked.remove(&ready.id) {
+            for (_, higher) in self.confirmed.range_mut((Excluded(ready.index), Unbounded)) {
+                waiters.extend(higher.extract_if(.., |waiter| waiter.first <= ready.id));
+            }
             self.confirmed.entry(ready.index).or_default().extend(waiters);
         }
     }

@@ -21,9 +21,9 @@
 use crate::state::auth::Actor;
 use crate::state::command::parse;
 use crate::state::feature_level::FeatureLevel;
-use crate::state::kind::RequestKind;
+use crate::state::kind::{Part, RequestKind};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use proto::etcdserverpb::LeaseRevokeRequest;
+use proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 use raft::NodeId;
 use std::fmt;
 use store::{LeaseId, Orders};
@@ -240,6 +240,21 @@ pub(crate) fn revoked_lease(entry: &Bytes) -> Option<LeaseId> {
     }
     let (_, body) = Header::decode(entry).ok()?;
     parse(body).ok().map(|request: LeaseRevokeRequest| LeaseId(request.id))
+}
+
+/// Returns the lease that an entry grants, if it does.
+pub(crate) fn granted_lease(entry: &Bytes) -> Option<LeaseId> {
+    if entry.get(1) != Some(&(RequestKind::LeaseGrant as u8)) {
+        return None;
+    }
+    let (_, body) = Header::decode(entry).ok()?;
+    parse(body).ok().map(|request: LeaseGrantRequest| LeaseId(request.id))
+}
+
+/// Returns whether an entry is a step of following, such as a fence.
+pub(crate) fn is_of_following(entry: &Bytes) -> bool {
+    let kind = entry.get(1).copied().and_then(RequestKind::of_number);
+    kind.is_some_and(|kind| kind.part() == Part::Following)
 }
 
 /// Returns whether an entry is of a layout and kind that the log may hold at this feature level.

@@ -26,6 +26,7 @@
 //! | 15 | steps of following another cluster, and fences |
 //! | 16 | transactions with the orders of the values that they compare |
 //! | 17 | steps that change the source and the relaying of a running cluster, or name its successor |
+//! | 18 | the same; followers commit and read in one round trip, and suspect a silent leader |
 
 use store::CostLimits;
 
@@ -37,7 +38,7 @@ impl FeatureLevel {
     /// The level at which every log starts.
     pub const FIRST: FeatureLevel = FeatureLevel(1);
     /// The highest level that this release supports.
-    pub const LATEST: FeatureLevel = FeatureLevel(17);
+    pub const LATEST: FeatureLevel = FeatureLevel(18);
     /// Since this level entries may have layout 2.
     pub(crate) const CALLERS: FeatureLevel = FeatureLevel(2);
     /// Since this level all members can take a checkpoint of another one, so logs may be cut.
@@ -82,6 +83,8 @@ impl FeatureLevel {
     pub const MISSING_VALUES: FeatureLevel = FeatureLevel(16);
     /// Since this level commands change the source and the relaying, and a fence may name a successor.
     pub const SWITCHOVER: FeatureLevel = FeatureLevel(17);
+    /// Since this level consensus uses its [fast paths](raft::Node::use_fast_paths).
+    pub const FAST_PATHS: FeatureLevel = FeatureLevel(18);
 
     /// Returns the limits of a command's cost at this level, given those of one step.
     pub fn cost_limits(self, one_step: CostLimits) -> CostLimits {

@@ -48,7 +48,7 @@ fn nothing_is_claimed_of_a_peer_on_a_stream_that_the_node_has_not_heard_of() {
                 Body::Append { prev, entries, .. } => {
                     Body::Appended { matched: Index(prev.index.0 + entries.len() as u64) }
                 }
-                Body::Heartbeat { round, .. } => Body::HeartbeatReply { round },
+                Body::Heartbeat { round, .. } => Body::HeartbeatReply { round, durable: None },
                 _ => continue,
             };
             let incarnation = Incarnation { start: 1, id: 2 };

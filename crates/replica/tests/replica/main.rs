@@ -10,6 +10,7 @@ mod checkpoints;
 mod cluster;
 mod connections;
 mod event_loop;
+mod fast_paths;
 mod feature_level;
 mod health;
 mod lease_bounds;

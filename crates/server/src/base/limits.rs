@@ -78,6 +78,11 @@ pub const SPACE_INTERVAL: Duration = Duration::from_millis(200);
 /// Ticks of the member's clock in one heartbeat interval. Finer ticks keep the elections of several members
 /// apart, and a leader notices sooner that it is alone.
 pub const TICKS_PER_HEARTBEAT: u32 = 4;
+/// The shortest silence after which followers suspect their leader. Shorter stalls are common on a
+/// busy machine.
+pub const SILENCE_MIN: Duration = Duration::from_millis(250);
+/// With a longer `--election-timeout` than the default, followers wait for all of it.
+pub const EARLY_ELECTION_MAX: Duration = Duration::from_secs(1);
 /// Bytes of entries in one append to a peer.
 pub const APPEND_BYTES_MAX: usize = 1 << 20;
 /// Bytes of entries that one peer was sent and has not acknowledged.

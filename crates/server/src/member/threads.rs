@@ -3,7 +3,8 @@
 use crate::api::http::http1;
 use crate::api::{self, dispatch};
 use crate::base::limits::{
-    APPEND_BYTES_MAX, CHECKPOINT_BYTES, TAIL_BYTES_MAX, TICKS_PER_HEARTBEAT, log_bytes_of_test,
+    APPEND_BYTES_MAX, CHECKPOINT_BYTES, EARLY_ELECTION_MAX, SILENCE_MIN, TAIL_BYTES_MAX,
+    TICKS_PER_HEARTBEAT, log_bytes_of_test,
 };
 use crate::base::os::open_files::{ConnectionKind, FileBudget};
 use crate::base::os::random::random_u64;
@@ -188,6 +189,8 @@ fn replica_config(
             id: cluster.own.into(),
             election_ticks: ticks(config.election),
             heartbeat_ticks: TICKS_PER_HEARTBEAT,
+            silence_ticks_min: (config.election <= EARLY_ELECTION_MAX)
+                .then(|| ticks(SILENCE_MIN.max(config.heartbeat * 5 / 2))),
             seed,
             pre_vote: config.pre_vote,
             check_quorum: true,

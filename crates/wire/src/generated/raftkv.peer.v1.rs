@@ -488,7 +488,10 @@ pub struct Raft {
     /// The sender's term; of a PreVote, the term that it would campaign in.
     #[prost(uint64, tag = "3")]
     pub term: u64,
-    #[prost(oneof = "raft::Body", tags = "4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16")]
+    #[prost(
+        oneof = "raft::Body",
+        tags = "4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19"
+    )]
     pub body: ::core::option::Option<raft::Body>,
 }
 /// Nested message and enum types in `Raft`.
@@ -521,6 +524,13 @@ pub mod raft {
         TimeoutNow(super::TimeoutNow),
         #[prost(message, tag = "16")]
         Commit(super::Commit),
+        /// From feature level 18.
+        #[prost(message, tag = "17")]
+        CommitIfDurable(super::CommitIfDurable),
+        #[prost(message, tag = "18")]
+        WitnessRequest(super::WitnessRequest),
+        #[prost(message, tag = "19")]
+        WitnessReply(super::WitnessReply),
     }
 }
 /// Names one entry of the log for ever.
@@ -627,14 +637,23 @@ pub struct Heartbeat {
 pub struct HeartbeatReply {
     #[prost(uint64, tag = "1")]
     pub round: u64,
+    /// From feature level 18: the last index on the sender's disk.
+    #[prost(uint64, optional, tag = "2")]
+    pub durable: ::core::option::Option<u64>,
 }
 /// A follower asks the leader up to where its reads must have applied.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadRequest {
     #[prost(uint64, tag = "1")]
     pub id: u64,
+    /// The sender has sent a WitnessRequest to the other voters.
+    #[prost(bool, tag = "2")]
+    pub has_witnesses: bool,
+    /// Too few of them may respond, so the leader confirms the read too.
+    #[prost(bool, tag = "3")]
+    pub may_lack_witnesses: bool,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadReply {
     #[prost(uint64, tag = "1")]
     pub id: u64,
@@ -642,6 +661,49 @@ pub struct ReadReply {
     pub index: u64,
     /// The mark in force at `index`; 0 if it is unknown.
     #[prost(fixed64, tag = "3")]
+    pub mark: u64,
+    /// The read is confirmed only when this many of `witnesses` have responded.
+    #[prost(uint32, tag = "4")]
+    pub witnesses_needed: u32,
+    #[prost(message, repeated, tag = "5")]
+    pub witnesses: ::prost::alloc::vec::Vec<Witness>,
+}
+/// A voter, and the incarnation of its log that counts; see Hello.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Witness {
+    #[prost(uint64, tag = "1")]
+    pub member: u64,
+    #[prost(uint64, tag = "2")]
+    pub incarnation_start: u64,
+    #[prost(fixed64, tag = "3")]
+    pub incarnation_id: u64,
+}
+/// Do you still follow this leader?
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WitnessRequest {
+    /// That of the ReadRequest.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(uint64, tag = "2")]
+    pub leader: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WitnessReply {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+}
+/// The receiver's disk completes a quorum for the entries up to `index`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CommitIfDurable {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// The incarnation of the receiver's log that counts; see Hello.
+    #[prost(uint64, tag = "2")]
+    pub incarnation_start: u64,
+    #[prost(fixed64, tag = "3")]
+    pub incarnation_id: u64,
+    /// The mark in force at `index`; 0 if it is unknown.
+    #[prost(fixed64, tag = "4")]
     pub mark: u64,
 }
 /// The leader transfers leadership: campaign at once.

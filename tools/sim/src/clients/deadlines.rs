@@ -47,7 +47,10 @@ impl Cluster {
             Reply::Busy => panic!("n{id} refuses a request that could wait: {asked:?}"),
             Reply::Alarmed(kind) => {
                 let has_cause = match kind {
-                    AlarmKind::NoSpace => self.faults.has_filled_a_disk,
+                    AlarmKind::NoSpace => {
+                        self.faults.has_filled_a_disk
+                            || self.faults.has_failed_a_checkpoint && settings.has_small_caches
+                    }
                     AlarmKind::Corrupt => !self.faults.wrong_digests.is_empty(),
                 };
                 return assert!(has_cause, "n{id} answers {reply:?} without a cause: {asked:?}");

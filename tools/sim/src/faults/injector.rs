@@ -33,6 +33,8 @@ pub(crate) struct FaultInjector {
     pub(crate) disturbed_until: Micros,
     /// Whether any disk has been full.
     pub(crate) has_filled_a_disk: bool,
+    /// Whether any checkpoint has failed, so that values could not leave memory.
+    pub(crate) has_failed_a_checkpoint: bool,
     /// The last moment at which a member that has died starts again.
     pub(crate) last_restart: Micros,
 }
@@ -54,6 +56,7 @@ impl FaultInjector {
             wrong_digests: BTreeMap::new(),
             disturbed_until: 0,
             has_filled_a_disk: false,
+            has_failed_a_checkpoint: false,
             last_restart: 0,
         }
     }

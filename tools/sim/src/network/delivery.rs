@@ -152,6 +152,9 @@ impl Cluster {
         let refused = matches!(message.body, Body::PreVoteReply { granted: false });
         self.marks.sometimes(Mark::PreVoteRefused, refused);
         self.marks.sometimes(Mark::FollowerRead, matches!(message.body, Body::ReadReply { .. }));
+        let needs =
+            matches!(&message.body, Body::ReadReply { witnesses, .. } if witnesses.needed > 0);
+        self.marks.sometimes(Mark::ReadNeedsWitnesses, needs);
         let promise = matches!(
             message.body,
             Body::Vote { .. } | Body::VoteReply { granted: true, .. } | Body::Appended { .. }

@@ -91,6 +91,7 @@ impl Cluster {
         );
         let is_repaired = matches!(&event, Some(CheckpointEvent::Written(it, _)) if it.repairs);
         self.marks.sometimes(Mark::DamageWrittenAnew, is_repaired);
+        self.faults.has_failed_a_checkpoint |= failed.is_some();
         self.marks.sometimes(Mark::CheckpointGivenUp, failed.is_some());
         self.trace.line(now, || match &event {
             Some(CheckpointEvent::Received(state)) => {

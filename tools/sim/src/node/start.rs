@@ -339,6 +339,7 @@ impl Cluster {
             id,
             election_ticks: settings.election_ticks,
             heartbeat_ticks: settings.heartbeat_ticks,
+            silence_ticks_min: settings.silence_ticks_min(),
             seed: self.nodes.seed_rng.next(),
             pre_vote: settings.pre_vote,
             check_quorum: settings.check_quorum,

@@ -1,12 +1,13 @@
 //! A member whose disk work completes at once, and the copies of its data directory.
 
 use crate::node::machine::identity;
+use bytes::Bytes;
 use hash64::Hasher;
-use raft::NodeId;
+use raft::{EntryKind, Fetch, FetchFor, Index, NodeId};
 use replica::{
-    Config, Exclusion, Input, Member, Members, MemoryMember, Outbox, Storage, StorageError,
+    Config, Exclusion, Header, Input, Member, Members, MemoryMember, Outbox, Storage, StorageError,
 };
-use store::Range;
+use store::{Command, Range};
 use wal::MemoryDisk;
 
 /// A data directory, and the process that runs on it.
@@ -67,11 +68,30 @@ pub(super) fn history(process: &MemoryMember) -> Vec<u64> {
     let all = Range { key: "\0".into(), range_end: "\0".into(), ..Range::default() };
     let mut kvs = process.published.view.range(&all).expect("nothing is compacted").kvs;
     kvs.sort_by_key(|kv| kv.create_revision);
-    let extend = |hash: &mut u64, kv: &store::KeyValue| {
-        *hash = Hasher::new(*hash).bytes(&kv.key).finish();
-        Some(*hash)
-    };
-    kvs.iter().scan(0, extend).collect()
+    kvs.into_iter().map(|kv| kv.key).scan(0, extend).collect()
+}
+
+/// Returns the further hashes that a member's history will have if its log is applied up to `to`.
+pub(super) fn history_up_to(process: &mut MemoryMember, to: Index) -> Vec<u64> {
+    let (mut from, mut keys) = (process.published.status.applied.next(), Vec::new());
+    while from <= to {
+        let fetch = Fetch { purpose: FetchFor::Apply, from, to, bytes_max: usize::MAX };
+        let read = process.reader.fetch(fetch).expect("the disk is sound");
+        let [Input::Fetched(_, entries)] = &read[..] else { panic!("one fetch has one result") };
+        from = entries.last().expect("the log holds what it announces").at.index.next();
+        let commands = entries.iter().filter(|entry| entry.kind == EntryKind::Command);
+        for (header, body) in commands.filter_map(|entry| Header::decode(&entry.payload).ok()) {
+            if let Ok(Command::Put(put)) = header.kind.decode_command(body) {
+                keys.push(put.key);
+            }
+        }
+    }
+    keys.into_iter().scan(history(process).pop().unwrap_or(0), extend).collect()
+}
+
+fn extend(hash: &mut u64, key: Bytes) -> Option<u64> {
+    *hash = Hasher::new(*hash).bytes(&key).finish();
+    Some(*hash)
 }
 
 pub(super) fn options() -> wal::Options {

@@ -1,11 +1,11 @@
 //! The members of a restore scenario, their connections and clients, and the rules.
 
 use crate::node::machine::identity;
-use crate::restores::member::{Machine, handle, history, options};
+use crate::restores::member::{Machine, handle, history, history_up_to, options};
 use crate::rng::Rng;
 use crate::trace::Trace;
 use proto::etcdserverpb::PutRequest;
-use raft::{NodeId, Notice, Term};
+use raft::{Body, Message, NodeId, Notice, Term};
 use replica::{
     Exclusion, FeatureLevel, Input, Member, MemoryMember, Mismatch, NoPeer, PeerMessage, Proposal,
     ReadState, Reply, RequestId, RequestKind, Standing,
@@ -28,7 +28,7 @@ pub(super) struct World<'a> {
     connected: BTreeSet<Pair>,
     /// Sender, receiver and message, oldest first.
     in_flight: VecDeque<(NodeId, NodeId, PeerMessage)>,
-    /// The hash of every history that a leader has applied.
+    /// The hash of every history that a leader has applied, or allowed a follower to commit.
     led: BTreeSet<u64>,
     has_forced: bool,
     requests: u64,
@@ -223,6 +223,13 @@ impl<'a> World<'a> {
             self.check_read(id);
         }
         for (to, message) in outbox.peers {
+            if let PeerMessage::Raft(Message { body: Body::CommitIfDurable { index, .. }, .. }) =
+                message
+                && let Some(process) = &mut self.machine(id).process
+            {
+                let announced = history_up_to(process, index);
+                self.led.extend(announced);
+            }
             if self.connected.contains(&pair(id, to)) {
                 self.in_flight.push_back((id, to, message));
             }
@@ -236,7 +243,10 @@ impl<'a> World<'a> {
         if leader.is_none_or(|leader| leader == id) {
             self.led.extend(history);
         } else if let Some(last) = history.last() {
-            assert!(self.led.contains(last), "n{id} has a store that no leader has had");
+            assert!(
+                self.led.contains(last),
+                "n{id} has a store that no leader has had or announced"
+            );
         }
     }
 

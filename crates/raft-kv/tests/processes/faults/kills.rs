@@ -20,7 +20,7 @@ use tonic::{Status, TimeoutExpired};
 use crate::support::cluster::{Cluster, Kind, wait_until_member_serves};
 use crate::support::history::{Load, Recording};
 use crate::support::kv::{Connection, was_never_sent};
-use crate::support::{block_on, count_from_env, print_note, seed};
+use crate::support::{block_on, count_from_env, distant, print_note, seed};
 
 /// Timeout after which a request counts as hanging.
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
@@ -180,8 +180,7 @@ async fn kill_leader(cluster: &mut Cluster, load: &Load) {
 }
 
 /// Records the history of random operations while leaders are paused and killed.
-async fn record_history(seed: u64) -> Vec<Operation> {
-    let mut cluster = Cluster::start(Kind::under_test(), 3, &[]).await;
+async fn record_history(seed: u64, mut cluster: Cluster) -> Vec<Operation> {
     // Longer than a pause: a request at a paused leader is answered after it.
     let connection = |endpoint: &String| Connection::new(endpoint, 5 * PAUSE);
     let connect = || cluster.endpoints().iter().map(connection).collect();
@@ -201,11 +200,27 @@ async fn record_history(seed: u64) -> Vec<Operation> {
 
 #[test]
 fn histories_under_faults_are_linearizable() {
+    check_histories(async || Cluster::start(Kind::under_test(), 3, &[]).await);
+}
+
+/// A follower then responds to a put long before the leader knows that it is committed.
+#[test]
+fn histories_of_three_distant_members_are_linearizable() {
+    check_histories(async || distant::start(3).await);
+}
+
+/// A follower's reads then need other followers.
+#[test]
+fn histories_of_five_distant_members_are_linearizable() {
+    check_histories(async || distant::start(5).await);
+}
+
+fn check_histories(start: impl AsyncFn() -> Cluster) {
     let seed = seed("faults::kills");
     block_on(LocalSet::new().run_until(async move {
         // A rare history has too many possible orders for the checker. Another one replaces it.
         for _ in 0..3 {
-            let history = record_history(seed).await;
+            let history = record_history(seed, start().await).await;
             match linearizability::check(&history) {
                 Ok(report) => {
                     print_note(format!("history: linearizable; {report:?}"));

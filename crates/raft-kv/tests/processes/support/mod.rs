@@ -8,6 +8,7 @@ pub mod cluster;
 pub mod command;
 pub mod comparison;
 pub mod disk;
+pub mod distant;
 pub mod files;
 pub mod history;
 pub mod http1;

@@ -25,6 +25,8 @@ pub struct Cluster {
     pub needs_checkpoint: BTreeMap<NodeId, NodeId>,
     /// Whether members that start from now on name their logs, and admit others.
     pub names_logs: bool,
+    /// Whether members that start from now on use the fast paths.
+    has_fast_paths: bool,
     oracle: Oracle,
 }
 
@@ -59,6 +61,8 @@ struct Oracle {
     /// for.
     reads: BTreeMap<(NodeId, u64), Index>,
     confirmed: u64,
+    /// The memberships that leaders have appended.
+    named: Vec<Entry>,
     /// The number of checkpoints that took the place of a log.
     checkpoints: u64,
 }
@@ -73,6 +77,7 @@ impl Cluster {
             id: NodeId(1),
             election_ticks: 10,
             heartbeat_ticks: 3,
+            silence_ticks_min: None,
             seed: 1,
             pre_vote: true,
             check_quorum: true,
@@ -90,6 +95,7 @@ impl Cluster {
             lost: BTreeSet::new(),
             needs_checkpoint: BTreeMap::new(),
             names_logs,
+            has_fast_paths: false,
             oracle: Oracle::default(),
         };
         (1..=size).for_each(|id| cluster.join(NodeId(id)));
@@ -113,11 +119,20 @@ impl Cluster {
         member.disk.begin_incarnation(id, self.names_logs.then_some(seed));
         let config = Config { id, seed, ..template };
         let restored = member.disk.restored();
-        member.node = Some(Node::new(config, self.first.clone(), restored));
+        let node = member.node.insert(Node::new(config, self.first.clone(), restored));
+        if self.has_fast_paths {
+            node.use_fast_paths();
+        }
         let checkpoint = member.disk.checkpoint.position.index.0 as usize;
         member.applied = self.oracle.applied[..checkpoint].to_vec();
         member.role = RoleName::Follower;
         self.settle(id);
+    }
+
+    /// Lets a member use the fast paths, and all that start from now on.
+    pub fn use_fast_paths(&mut self, id: NodeId) {
+        self.has_fast_paths = true;
+        self.with(id, Node::use_fast_paths);
     }
 
     /// Returns the incarnation of a member's log.
@@ -294,6 +309,10 @@ impl Cluster {
                 self.send(message);
             }
             if let Some(persist) = ready.persist {
+                let is_named = |it: &&Entry| {
+                    status.role == RoleName::Leader && it.kind == EntryKind::Membership
+                };
+                self.oracle.named.extend(persist.entries.iter().filter(is_named).cloned());
                 self.member(id).writing.push_back(persist);
             }
             if !self.member(id).slow {
@@ -415,17 +434,20 @@ impl Cluster {
     }
 
     /// Checks durability: an applied entry is on the disks of a quorum, either of the members at that
-    /// place of the log, or of those that later entries of the leader name. The leader is the first to
-    /// apply an entry.
-    fn assert_on_quorum(&self, leader: NodeId, entry: &Entry) {
+    /// place of the log, or of those that later entries of the leader name.
+    fn assert_on_quorum(&self, first: NodeId, entry: &Entry) {
         let holds = |id| {
             let disk = self.members.get(&id).map(|member| &member.disk);
             let holds = disk.is_some_and(|disk| disk.holds(entry) || disk.may_lack(entry));
             holds || self.lost.contains(&id)
         };
-        let member = &self.members[&leader];
+        let term = self.status(first).map(|status| status.term);
+        let member = &self.members[&first];
         let written = member.writing.iter().flat_map(|persist| &persist.entries);
         let later = member.disk.entries.iter().chain(written);
+        // A follower may commit by a membership that its leader has appended and it has not got.
+        let later =
+            later.chain(self.oracle.named.iter().filter(|later| Some(later.at.term) == term));
         let later = later.filter(|later| later.at.index > entry.at.index);
         let members = named_members(self.oracle.applied.iter().chain([entry]));
         let mut members = vec![members.unwrap_or_else(|| self.first.clone())];

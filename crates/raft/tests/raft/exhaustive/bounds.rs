@@ -16,7 +16,7 @@ pub struct Bounds {
     pub changes: &'static [Members],
     /// The number of commands that clients propose, in all.
     pub proposals: usize,
-    /// The number of reads that clients ask a leader for, in all.
+    /// The number of reads that clients ask for, in all.
     pub reads: usize,
     /// The number of crashes and restarts, in all.
     pub crashes: usize,
@@ -40,6 +40,9 @@ pub struct Bounds {
     /// Whether pre-vote and check-quorum are on. A follower then hears its leader until its
     /// election timeout.
     pub pre_vote: bool,
+    /// Whether followers commit by themselves, and read without a round. Clients then read at
+    /// followers too.
+    pub fast_paths: bool,
 }
 
 impl Bounds {
@@ -60,6 +63,7 @@ impl Bounds {
             installs: false,
             single_entries: false,
             pre_vote: false,
+            fast_paths: true,
         }
     }
 

@@ -41,7 +41,7 @@ pub enum Input<M> {
     Propose,
     /// A client asks a leader for other members, the n-th time of all.
     Change(usize),
-    /// A client asks a leader for a read, the n-th of all.
+    /// A client asks for a read, the n-th of all.
     Read(usize),
     /// A leader sends heartbeats, and checks whether it hears a quorum.
     Heartbeat,
@@ -83,6 +83,7 @@ impl Member {
             id,
             election_ticks: ELECTION_TICKS,
             heartbeat_ticks: 1,
+            silence_ticks_min: None,
             seed: 1,
             pre_vote: bounds.pre_vote,
             check_quorum: bounds.pre_vote,
@@ -90,7 +91,10 @@ impl Member {
             inflight_bytes_max: 1 << 20,
             tail_bytes_max: 1 << 20,
         };
-        let node = Node::new(config, bounds.first(), disk.restored());
+        let mut node = Node::new(config, bounds.first(), disk.restored());
+        if bounds.fast_paths {
+            node.use_fast_paths();
+        }
         let applied = disk.checkpoint.position.index;
         Member { id, node, disk, checkpoint, writing: VecDeque::new(), applied, inputs: 0 }
     }
@@ -148,11 +152,13 @@ impl Member {
             inputs.push(Input::Sync);
         }
         inputs.extend(bounds.purges.then_some(Input::Purge));
+        if role == RoleName::Leader || bounds.fast_paths {
+            inputs.extend((0..bounds.reads).map(Input::Read));
+        }
         match role {
             RoleName::Leader => {
                 inputs.push(Input::Propose);
                 inputs.extend((0..bounds.changes.len()).map(Input::Change));
-                inputs.extend((0..bounds.reads).map(Input::Read));
                 inputs.extend(bounds.heartbeats.then_some(Input::Heartbeat));
                 let peers = bounds.ids().into_iter().filter(|peer| *peer != self.id);
                 inputs.extend(peers.map(Input::Disconnect));
@@ -182,6 +188,10 @@ impl Member {
         let at_once = matches!(input, Input::Settle | Input::Crash { .. });
         if at_once || outcome.member.inputs >= bounds.inputs_max {
             outcome.settle(bounds);
+        }
+        // Each copy of a follower's request may begin another round.
+        if outcome.member.node.read_round().is_some_and(|round| round > bounds.reads as u64) {
+            return None;
         }
         outcome.member.check();
         Some(outcome)

@@ -164,10 +164,49 @@ fn a_change_of_leaders_with_reads() {
     search(Bounds { reads: 1, heartbeats: true, ..Bounds::elections(&[&[1], &[2]]) });
 }
 
+/// Below the feature level of the fast paths, only a leader commits.
+#[test]
+fn a_change_of_leaders_without_fast_paths() {
+    let slow = Bounds { fast_paths: false, ..Bounds::elections(&[&[1], &[2]]) };
+    search(Bounds { writes_max: 1, crashes: 1, ..slow });
+}
+
+/// A follower may apply the command before its leader does. A read at any member sees it then.
+#[test]
+#[ignore = "takes ten seconds"]
+fn one_leader_with_a_command_slow_disks_and_a_read() {
+    search(Bounds { proposals: 1, reads: 1, writes_max: 1, ..Bounds::elections(&[&[1]]) });
+}
+
+/// A follower and a deposed leader are a quorum that knows less than the third member.
+#[test]
+fn a_change_of_leaders_with_a_read_at_any_member() {
+    search(Bounds { reads: 1, ..Bounds::elections(&[&[1], &[2]]) });
+}
+
+/// A learner and the leader are no quorum, so the other voter is a witness.
+#[test]
+fn a_change_of_leaders_with_a_read_at_a_learner() {
+    search(Bounds { first: (&[1, 2], &[3]), reads: 1, ..Bounds::elections(&[&[1], &[2]]) });
+}
+
+#[test]
+fn members_replaced_with_a_read() {
+    let replacement = Bounds { first: (&[1, 2], &[3]), ..Bounds::elections(&[&[1], &[3]]) };
+    search(Bounds { changes: &[(&[2, 3], &[])], reads: 1, ..replacement });
+}
+
 /// Figure 8 takes only three members and no commands: the no-ops of two leaders that take turns are
 /// replaced.
 #[test]
 fn figure_8() {
+    let terms: &[&[u64]] = &[&[1], &[3], &[1], &[3]];
+    search(Bounds { single_entries: true, fast_paths: false, ..Bounds::elections(terms) });
+}
+
+#[test]
+#[ignore = "takes a minute"]
+fn figure_8_with_fast_paths() {
     let terms: &[&[u64]] = &[&[1], &[3], &[1], &[3]];
     search(Bounds { single_entries: true, ..Bounds::elections(terms) });
 }

@@ -27,11 +27,13 @@ impl Oracle {
             let index = self.committed().next();
             let logged =
                 log.get(index).unwrap_or_else(|| panic!("n{id} commits nothing at {index}"));
-            if leads {
+            let is_follower = status.leader.is_some_and(|leader| leader != id);
+            marks.sometimes(Mark::FollowerCommitsFirst, is_follower);
+            if leads || is_follower {
                 let at = log.get(commit).map_or(Position::ORIGIN, |logged| logged.entry.at);
                 assert!(
                     at.term == status.term,
-                    "n{id} leads term {} and commits {at} by counting",
+                    "n{id} is in term {} and commits {at} by counting",
                     status.term
                 );
             }
@@ -61,7 +63,9 @@ impl Oracle {
         let holders: BTreeSet<NodeId> =
             machines.iter().filter(has).map(|machine| machine.id).collect();
         // It may have been committed before a later entry named others.
-        let named = self.memberships.iter().filter(|(named_at, _)| log.holds(**named_at));
+        // A follower may lack the entry by which its leader has counted.
+        let is_known = |named_at: Position| log.holds(named_at) || named_at.term == by.term;
+        let named = self.memberships.iter().filter(|(named_at, _)| is_known(**named_at));
         let (before, later): (Vec<_>, Vec<_>) = named.partition(|(named_at, _)| **named_at <= at);
         let mut counted = before.last().into_iter().chain(&later).map(|(_, members)| *members);
         assert!(
