@@ -53,14 +53,14 @@ Names for --only:
              member-join, member-replace, member-restart, steady-200, steady-2000
   costs      cost-users, cost-quotas, cost-lists, cost-gateway, cost-backup, cost-snapshot; they
              run only when they are named
-  cloud      cloud-zones-3, cloud-zones-5 (both need root), cloud-regions-3, cloud-regions-5; they
-             run only when they are named
+  cloud      cloud-zones-3, cloud-zones-5 (both need root), cloud-regions-3, cloud-regions-5,
+             cloud-silent-leader; they run only when they are named
   following  follow-etcd, follow-large, follow-standby; they run only when they are named
   others     limits, keys, values, failover, overwrites, restart, restart-1m, restart-10m;
              large-store, which runs only when it is named
   headline   limits, put-1, put-16, put-64, put-256, get-256, put-64-16k, failover, restart-1m,
-             restart-10m, watch-prefix, kubernetes; and one round of member-join, one-client and
-             memory, unless they are named too")]
+             restart-10m, watch-prefix, kubernetes; and one round of member-join, one-client,
+             memory, cloud-regions-3 and cloud-silent-leader, unless they are named too")]
 pub struct Compare {
     #[command(flatten)]
     pub setup: Setup,

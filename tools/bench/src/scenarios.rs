@@ -20,6 +20,7 @@ use std::path::Path;
 
 use self::Group::{Cloud, Costs, Headline, HeadlineOnce, Usual};
 use self::costs::{backups, gateway, sharing, users};
+use self::failover::Failure;
 use crate::cluster::{Delays, Layout, Testbed, Transport};
 use crate::error::{Error, Result};
 use crate::findings::{Figure, ScenarioResult};
@@ -58,8 +59,8 @@ pub fn all(settings: &Settings) -> Vec<Scenario> {
             .required()
             .run(move |site| restart::measure(site, keys, restart_rounds))
     };
-    let cloud = |name, members, delays| {
-        row(name, &[Cloud], cloud::title(members, delays))
+    let cloud = |name, groups, members, delays| {
+        row(name, groups, cloud::title(members, delays))
             .members(members)
             .delays(delays)
             .run(move |site| cloud::measure(site, delays))
@@ -68,7 +69,7 @@ pub fn all(settings: &Settings) -> Vec<Scenario> {
         row("failover", &[Usual, Headline], format!("Failover, {failover_rounds} rounds"))
             .once()
             .required()
-            .run(move |site| failover::measure(site, failover_rounds)),
+            .run(move |site| failover::measure(site, failover_rounds, Failure::Killed)),
         restart("restart", &[Usual], settings.restart_keys, systems),
         restart("restart-1m", &[Headline], settings.large_restart_keys, systems),
         restart("restart-10m", &[Headline], 10 * settings.large_restart_keys, RAFT_KV),
@@ -148,10 +149,17 @@ pub fn all(settings: &Settings) -> Vec<Scenario> {
             .following(System::RaftKv)
             .members(1)
             .run(following::standby),
-        cloud("cloud-zones-3", 3, cloud::ZONES),
-        cloud("cloud-zones-5", 5, cloud::ZONES),
-        cloud("cloud-regions-3", 3, cloud::REGIONS),
-        cloud("cloud-regions-5", 5, cloud::REGIONS),
+        cloud("cloud-zones-3", &[Cloud], 3, cloud::ZONES),
+        cloud("cloud-zones-5", &[Cloud], 5, cloud::ZONES),
+        cloud("cloud-regions-3", &[Cloud, HeadlineOnce], 3, cloud::REGIONS),
+        cloud("cloud-regions-5", &[Cloud], 5, cloud::REGIONS),
+        row(
+            "cloud-silent-leader",
+            &[Cloud, HeadlineOnce],
+            format!("Paused leader, {failover_rounds} rounds"),
+        )
+        .once()
+        .run(move |site| failover::measure(site, failover_rounds, Failure::Paused)),
     ];
     values.chain(others).chain(keys).collect()
 }

@@ -110,7 +110,8 @@ mod tests {
         let once = ["failover", "restart-1m", "restart-10m"].map(|name| (name, 1));
         assert_eq!(found[..3], once);
         assert_eq!(found[3..5], [("watch-prefix", 5), ("kubernetes", 5)]);
-        assert_eq!(found[5..], [("member-join", 1), ("one-client", 1), ("memory", 5)]);
+        assert_eq!(found[5..8], [("member-join", 1), ("one-client", 1), ("memory", 5)]);
+        assert_eq!(found[8..], [("cloud-regions-3", 1), ("cloud-silent-leader", 1)]);
     }
 
     #[test]
@@ -122,7 +123,7 @@ mod tests {
     #[test]
     fn cloud_scenarios_are_measured_only_if_they_are_named() {
         let clouds = |only| count(only, "cloud-");
-        assert_eq!([clouds(&[]), clouds(&["cloud-zones-5"]), clouds(&["cloud"])], [0, 1, 4]);
+        assert_eq!([clouds(&[]), clouds(&["cloud-zones-5"]), clouds(&["cloud"])], [0, 1, 5]);
     }
 
     #[test]

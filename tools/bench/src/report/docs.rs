@@ -16,6 +16,7 @@ const PATH_FLAGS: [&str; 4] = ["--etcd", "--raft-kv", "--data", "--out"];
 /// Writes each scenario of `sections` into its own section. If the run has other figures, writes
 /// their summary, and the headline figures if it has them all.
 pub fn write(mut findings: Findings, sections: &[&str]) -> Result {
+    let headline = markdown::headline(&findings);
     for &section in sections {
         let mut own = Findings::new(findings.full, findings.machine.clone());
         own.scenarios = findings.scenarios.extract_if(.., |it| it.name == section).collect();
@@ -32,7 +33,7 @@ pub fn write(mut findings: Findings, sections: &[&str]) -> Result {
     }
     let summary = render(&findings, Extent::Summary);
     rewrite(PERFORMANCE, None, &(summary + &plots::links(&findings, "images/")))?;
-    let Some(table) = markdown::headline(&findings) else {
+    let Some(table) = headline else {
         println!("README.md is unchanged: a headline figure is missing; use --only headline");
         return Ok(());
     };

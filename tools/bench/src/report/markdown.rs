@@ -6,12 +6,18 @@ use crate::findings::{Findings, Measurement, PerSystem, ScenarioResult, noise};
 use crate::number_format::{count, micros, short};
 
 /// The README's figures: the start and the end of a line's label, and its label in the README.
-const HEADLINE: [(&str, &str, &str); 5] = [
+const HEADLINE: [(&str, &str, &str); 7] = [
     ("Kubernetes", "updates/s", "Kubernetes-shaped updates per second, 2 KiB objects, mutual TLS"),
     ("Puts, 1 client:", "p50", "Put latency, 1 client, median"),
     ("Puts, 256 clients:", "requests/s", "Puts per second, 256 clients"),
     ("Linearizable gets, 256 clients:", "requests/s", "Linearizable gets per second, 256 clients"),
-    ("Failover", "median", "Leader killed to next write, median"),
+    (
+        "3 members 30 ms",
+        ": put at a follower, p50",
+        "Put at a follower, members 30 ms apart, median",
+    ),
+    ("Failover", "median", "Leader's process killed, to the next write, median"),
+    ("Paused leader", "median", "Leader's machine silent, to the next write, median"),
 ];
 
 const SECTIONS: [(Standing, &str); 3] = [

@@ -2,11 +2,12 @@
 //! outcome of the writes that were sent meanwhile.
 //!
 //! A writer starts a put every millisecond, whether or not earlier ones are answered, in turn at
-//! the two members that will survive. Half a second later the leader is killed.
+//! the two members that will survive. Half a second later the leader is killed or
+//! paused.
 
 use std::time::{Duration, Instant};
 
-use tokio::time::sleep;
+use tokio::time::{sleep, sleep_until};
 
 use crate::cluster::{Cluster, MEMBERS};
 use crate::error::{Error, Result};
@@ -28,7 +29,19 @@ const AFTER: Duration = Duration::from_millis(500);
 /// Timeout for the cluster to acknowledge a put again.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
 
-/// One kill of a leader.
+/// How long a paused leader stays away, so that no system takes it for one that has only stalled.
+const SILENCE: Duration = Duration::from_secs(3);
+
+/// The way in which a leader fails.
+#[derive(Clone, Copy)]
+pub enum Failure {
+    /// Its process dies, which closes its connections.
+    Killed,
+    /// Its connections stay open, as when its machine loses power.
+    Paused,
+}
+
+/// One failure of a leader.
 #[derive(Debug, PartialEq)]
 struct FailoverRound {
     /// Seconds from the signal to the first acknowledgement of a put that was sent after it.
@@ -41,9 +54,10 @@ struct FailoverRound {
     unanswered: u64,
 }
 
-/// Kills the leader in each round. The first figure has the time of each round as its series.
-pub fn measure(site: &mut Site<'_>, rounds: usize) -> Result<Vec<Figure>> {
-    let rounds = (0..rounds).map(|_| round(&mut site.cluster)).collect::<Result<Vec<_>>>()?;
+/// Lets the leader fail in each round. The first figure has the time of each round as its series.
+pub fn measure(site: &mut Site<'_>, rounds: usize, failure: Failure) -> Result<Vec<Figure>> {
+    let rounds =
+        (0..rounds).map(|_| round(&mut site.cluster, failure)).collect::<Result<Vec<_>>>()?;
     let times: Vec<f64> = rounds.iter().map(|round| round.seconds * 1e6).collect();
     let time = |name, at| Figure::new(name, quantile(&times, at), micros);
     let sum = |name, puts: fn(&FailoverRound) -> u64| {
@@ -60,7 +74,7 @@ pub fn measure(site: &mut Site<'_>, rounds: usize) -> Result<Vec<Figure>> {
     ])
 }
 
-fn round(cluster: &mut Cluster) -> Result<FailoverRound> {
+fn round(cluster: &mut Cluster, failure: Failure) -> Result<FailoverRound> {
     cluster.serves()?;
     let leader = cluster.leader()?;
     let survivors: Vec<String> =
@@ -68,7 +82,10 @@ fn round(cluster: &mut Cluster) -> Result<FailoverRound> {
     block_on(async {
         let (mut writer, start) = (Writer::start(PUTS, &survivors).await?, Instant::now());
         sleep(BEFORE).await;
-        let killed = cluster.kill(leader);
+        let killed = match failure {
+            Failure::Killed => cluster.kill(leader),
+            Failure::Paused => cluster.pause(leader).map(|()| Instant::now())?,
+        };
         while !shows_recovery(&writer.next().await?, killed) {
             interrupt::check()?;
             if start.elapsed() > RECOVERY_LIMIT {
@@ -77,7 +94,13 @@ fn round(cluster: &mut Cluster) -> Result<FailoverRound> {
             }
         }
         sleep(AFTER).await;
-        cluster.restart(leader)?;
+        match failure {
+            Failure::Killed => cluster.restart(leader)?,
+            Failure::Paused => {
+                sleep_until((killed + SILENCE).into()).await;
+                cluster.resume(leader)?;
+            }
+        }
         let round = round_of(&writer.stop().await?, killed);
         round.ok_or_else(|| Error("no put was acknowledged".to_owned()))
     })

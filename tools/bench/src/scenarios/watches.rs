@@ -8,7 +8,7 @@ use raft_kv_client::Client;
 
 use crate::connection::Connection;
 use crate::error::{Context, Result};
-use crate::findings::{Figure, median};
+use crate::findings::{Figure, median, quantile};
 use crate::generator::End;
 use crate::interrupt;
 use crate::load::{Load, LoadKind};
@@ -71,6 +71,23 @@ pub async fn one_key(site: &Site<'_>) -> Result<Vec<Figure>> {
         Figure::new("put p50", meanwhile, micros),
         Figure::new("put p50 relative to no watchers", meanwhile / idle, short),
     ])
+}
+
+/// Puts and watches one key at one member for `time`. Returns the p50 and the p99 of the
+/// microseconds from a put to its event.
+pub async fn own_events(endpoint: &[String], time: Duration) -> Result<[f64; 2]> {
+    let mut writer = Writer::start_thread(SINGLE_PUTS, endpoint)?;
+    let create = |_| WatchCreateRequest { key: KEY.into(), ..WatchCreateRequest::default() };
+    let mut watching = WatchLoad::open(endpoint, Layout::new(1, 1), create).await?;
+    let (began, mut times) = (Instant::now(), Vec::new());
+    while times.is_empty() || began.elapsed() < time {
+        let start = Instant::now();
+        writer.put().await?;
+        times.push(micros_of(
+            watching.wait_for(times.len() as u64 + 1, EVENTS_LIMIT).await? - start,
+        ));
+    }
+    Ok([0.5, 0.99].map(|at| quantile(&times, at)))
 }
 
 pub fn own_keys_title(sizes: &ScenarioSizes) -> String {

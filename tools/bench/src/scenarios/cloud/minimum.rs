@@ -51,13 +51,12 @@ impl Steps {
         })
     }
 
-    /// Returns the minimum latency of a request. The leader needs one round trip to a quorum, and
-    /// a follower one more to the leader. The members sync a put at the same time.
-    pub fn minimum(&self, kind: LoadKind, is_at_follower: bool) -> f64 {
-        let round_trips = if is_at_follower { 2.0 } else { 1.0 };
+    /// Returns the minimum latency of a request: at any member, one round trip to a quorum. The
+    /// members sync a put at the same time.
+    pub fn minimum(&self, kind: LoadKind) -> f64 {
         let sync =
             if kind == LoadKind::Put { self.direct_sync.min(self.buffered_sync) } else { 0.0 };
-        self.client_round_trip + round_trips * self.peer_round_trip + sync
+        self.client_round_trip + self.peer_round_trip + sync
     }
 
     pub fn figures(&self) -> [Figure; 4] {
@@ -119,15 +118,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn minimum_counts_faster_sync_for_puts_and_second_round_trip_at_follower() {
+    fn minimum_counts_faster_sync_for_puts() {
         let steps = Steps {
             client_round_trip: 30.0,
             peer_round_trip: 1000.0,
             direct_sync: 2100.0,
             buffered_sync: 2200.0,
         };
-        let at_both = |kind| [false, true].map(|is_follower| steps.minimum(kind, is_follower));
-        assert_eq!(at_both(LoadKind::Put), [3130.0, 4130.0]);
-        assert_eq!(at_both(LoadKind::Get), [1030.0, 2030.0]);
+        assert_eq!(
+            [LoadKind::Put, LoadKind::Get].map(|kind| steps.minimum(kind)),
+            [3130.0, 1030.0]
+        );
     }
 }
