@@ -1,4 +1,4 @@
-//! What a leader tells a follower, so that its clients wait for one round trip instead of two.
+//! The messages of a leader with which a follower's clients wait for one round trip instead of two.
 //!
 //! Both rules count as the leader would count the follower's response. So they hold for every
 //! membership, and need no clock. `docs/internals/raft.md` has the argument.

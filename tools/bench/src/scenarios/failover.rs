@@ -35,9 +35,9 @@ const SILENCE: Duration = Duration::from_secs(3);
 /// The way in which a leader fails.
 #[derive(Clone, Copy)]
 pub enum Failure {
-    /// Its process dies, which closes its connections.
+    /// The process dies, which closes its connections.
     Killed,
-    /// Its connections stay open, as when its machine loses power.
+    /// The connections stay open, as when the machine loses power.
     Paused,
 }
 
