@@ -430,9 +430,24 @@ fn stream_beyond_its_share_of_requests_ends_so_that_clients_open_it_again() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         let _full = Charge::new(&server.budget, Resource::Requests, usize::MAX / 4);
-        out.send_data(framed(&text("k", 10)), false).unwrap();
+        out.send_data(framed(&text("k", 2000)), false).unwrap();
         let status = Status::from_header_map(answer.await.unwrap().headers()).unwrap();
         assert_eq!(status.code(), Code::Unavailable);
+    });
+}
+
+#[test]
+fn small_message_of_a_stream_passes_beside_its_clients_large_request() {
+    run(async {
+        let server = start().await;
+        let (answer, mut out) = open(&server, "/Echo/Echo", "1H").await;
+        while Arc::strong_count(&server.echo) < 3 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        let _full = Charge::new(&server.budget, Resource::Requests, usize::MAX / 4);
+        out.send_data(framed(&text("k", 10)), false).unwrap();
+        assert!(Status::from_header_map(answer.await.unwrap().headers()).is_none());
+        assert_eq!(server.echo.taken.load(Ordering::Relaxed), 1);
     });
 }
 
