@@ -214,7 +214,7 @@ impl Running {
         );
     }
 
-    /// Starts the threads that serve clients. They get connections once the member is [accepting](Shared::accepting).
+    /// Starts the threads that serve clients. They get connections once the member is accepting.
     pub(super) fn serve(
         mut self,
         clients: Vec<Port>,

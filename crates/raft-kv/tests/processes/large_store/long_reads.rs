@@ -34,7 +34,8 @@ fn compares_of_ranges_delay_no_list_and_end_with_their_clients() {
 
 /// Runs a transaction from more clients than there are threads. Measures in values read, not in time.
 async fn check(txn: pb::TxnRequest) {
-    let cluster = Cluster::start(Kind::RaftKv, 1, &["--memory-limit=96MiB"]).await;
+    // With less, the code of a development build leaves too little for the results of all clients.
+    let cluster = Cluster::start(Kind::RaftKv, 1, &["--memory-limit=128MiB"]).await;
     let member = &cluster.members[0];
     DATA.fill(member).await;
     let reads = || sum(member, &["raftkv_value_disk_reads_total"]) as usize;
