@@ -22,28 +22,43 @@ const KEYS: u8 = 16;
 
 const RECEIVED: &str = "installed a checkpoint from a peer";
 
-/// Overwrites a few keys with long values, and compacts if it is to, until the first segment of the member's log is gone.
-async fn overwrite_until_log_is_cut(member: &Member, compacts: bool) {
-    let connection = Connection::new(&member.endpoint(), START_LIMIT);
-    let (start, first_segment) = (Instant::now(), member.files_dir().join("0000000000000001.wal"));
-    // More rounds than the buffers of a paused member's connections hold.
-    for round in 0.. {
-        if round >= 3 && !first_segment.exists() {
-            break;
-        }
-        assert!(start.elapsed() < 2 * START_LIMIT, "{} does not cut its log", member.name);
-        let mut revision = 0;
-        for key in 0..KEYS {
-            let (key, value) = (format!("key/{key}").into(), vec![key; VALUE_BYTES].into());
-            let put = pb::PutRequest { key, value, ..Default::default() };
-            revision = connection.put(put).await.unwrap().header.unwrap().revision;
-        }
-        if !compacts {
-            continue;
-        }
+/// Overwrites all keys with long values, and then compacts if it is to.
+async fn overwrite(connection: &Connection, compacts: bool) {
+    let mut revision = 0;
+    for key in 0..KEYS {
+        let (key, value) = (format!("key/{key}").into(), vec![key; VALUE_BYTES].into());
+        let put = pb::PutRequest { key, value, ..Default::default() };
+        revision = connection.put(put).await.unwrap().header.unwrap().revision;
+    }
+    if compacts {
         let request = pb::CompactionRequest { revision, physical: false };
         connection.call("/etcdserverpb.KV/Compact", request.encode_to_vec().into()).await.unwrap();
     }
+}
+
+/// Overwrites the keys until the member's log no longer has the first two rounds. They exceed the
+/// entries in flight to a paused member, so its checkpoint has a compaction beyond its last revision.
+async fn overwrite_until_log_is_cut(member: &Member, compacts: bool) {
+    let (connection, start) = (Connection::new(&member.endpoint(), START_LIMIT), Instant::now());
+    for _ in 0..2 {
+        overwrite(&connection, compacts).await;
+    }
+    let files = std::fs::read_dir(member.files_dir()).unwrap().map(|it| it.unwrap().path());
+    let newest_segment = files.filter(|it| it.extension().is_some_and(|it| it == "wal")).max();
+    while newest_segment.as_ref().unwrap().exists() {
+        assert!(start.elapsed() < 2 * START_LIMIT, "{} does not cut its log", member.name);
+        overwrite(&connection, compacts).await;
+    }
+}
+
+/// Starts a cluster, and leaves a follower down until the leader's log no longer reaches it.
+async fn cluster_with_member_far_behind() -> (Cluster, usize) {
+    let mut cluster = Cluster::with_short_logs().await;
+    let leader = cluster.leader().await;
+    let away = (leader + 1) % 3;
+    cluster.members[away].kill();
+    overwrite_until_log_is_cut(&cluster.members[leader], true).await;
+    (cluster, away)
 }
 
 /// Asserts that all members have the same data.
@@ -73,12 +88,7 @@ fn started_at(member: &Member) -> u64 {
 #[test]
 fn members_go_on_from_checkpoints() {
     run_alone(async {
-        let mut cluster = Cluster::with_short_logs().await;
-        let leader = cluster.leader().await;
-        let away = (leader + 1) % 3;
-        cluster.members[away].kill();
-        overwrite_until_log_is_cut(&cluster.members[leader], true).await;
-
+        let (mut cluster, away) = cluster_with_member_far_behind().await;
         cluster.members[away].start();
         wait_until_member_serves(&mut cluster.members[away]).await;
         assert_eq!(started_at(&cluster.members[away]), 0, "it has no checkpoint of its own");
@@ -105,11 +115,7 @@ fn page(member: &Member, path: &str) -> String {
 #[test]
 fn a_member_that_starts_far_behind_tells_who_asks_and_attracts_nobody() {
     run_alone(async {
-        let mut cluster = Cluster::with_short_logs().await;
-        let leader = cluster.leader().await;
-        let away = (leader + 1) % 3;
-        cluster.members[away].kill();
-        overwrite_until_log_is_cut(&cluster.members[leader], true).await;
+        let (mut cluster, away) = cluster_with_member_far_behind().await;
         let member = &mut cluster.members[away];
         // No chunk can be written while this is in the way.
         let obstacle = member.files_dir().join("arriving.tmp");
