@@ -4,7 +4,9 @@ use super::*;
 use crate::support::cluster::connect;
 use crate::support::kv::put_request;
 
-const DATA: Data = Data { keys: 15_000, value_bytes: 4000 };
+/// The values are few and long, because a list waits for a thread once for each value while the
+/// results of the transactions fill their budget.
+const DATA: Data = Data { keys: 1500, value_bytes: 40_000 };
 /// Number of passes over all values in one transaction.
 const PASSES: usize = 120;
 
@@ -21,8 +23,7 @@ fn sorts_by_value_delay_no_list_and_end_with_their_clients() {
 #[test]
 fn sorts_in_writes_delay_no_list_and_end_with_their_clients() {
     let put = put_request("other", "");
-    // A write with more ranges is refused for its cost.
-    let success = [vec![op(Request::RequestPut(put))], sorts(24)].concat();
+    let success = [vec![op(Request::RequestPut(put))], sorts(PASSES)].concat();
     block_on(check(pb::TxnRequest { success, ..Default::default() }));
 }
 
@@ -34,8 +35,7 @@ fn compares_of_ranges_delay_no_list_and_end_with_their_clients() {
 
 /// Runs a transaction from more clients than there are threads. Measures in values read, not in time.
 async fn check(txn: pb::TxnRequest) {
-    // With less, the code of a development build leaves too little for the results of all clients.
-    let cluster = Cluster::start(Kind::RaftKv, 1, &["--memory-limit=128MiB"]).await;
+    let cluster = Cluster::start(Kind::RaftKv, 1, &["--memory-limit=96MiB"]).await;
     let member = &cluster.members[0];
     DATA.fill(member).await;
     let reads = || sum(member, &["raftkv_value_disk_reads_total"]) as usize;
@@ -46,8 +46,10 @@ async fn check(txn: pb::TxnRequest) {
     }
     until("values are read", async || reads() > before + DATA.keys).await;
 
-    let list = pb::RangeRequest { limit: 1500, ..all_keys() };
-    assert_eq!(connect(member).range(list).await.unwrap().kvs.len(), 1500);
+    let list = pb::RangeRequest { limit: 150, ..all_keys() };
+    assert_eq!(connect(member).range(list).await.unwrap().kvs.len(), 150);
+    let names = pb::RangeRequest { keys_only: true, ..all_keys() };
+    assert!(connect(member).range(names).await.unwrap().kvs.len() >= DATA.keys);
     connect(member).hash_kv(0).await.unwrap();
     assert!(clients.try_join_next().is_none(), "the list waited for a transaction");
 
