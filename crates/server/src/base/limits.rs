@@ -203,6 +203,8 @@ pub const TCP_KEEPALIVE_RETRIES: u32 = 3;
 pub const CONNECTION_BYTES: usize = 40 << 10;
 /// Bytes of each budget for requests and responses that a connection may always have.
 pub const SHARE_BYTES_MIN: usize = 8 << 10;
+/// Bytes of the budget for requests that a user may have although memory is short: a few stream windows.
+pub const USER_REQUEST_BYTES_MIN: usize = 4 * STREAM_WINDOW_BYTES as usize;
 /// The part of the memory limit that the budgets leave free, as a divisor. It covers the growth of
 /// the process between two measurements, and the minimum shares.
 pub const MEMORY_MARGIN_PART: u64 = 16;
@@ -217,9 +219,12 @@ pub const RESERVED_CALLS_PART: usize = 4;
 /// The first and the longest pause before a call asks a budget again.
 pub const SHARE_PAUSES: RangeInclusive<Duration> =
     Duration::from_millis(1)..=Duration::from_millis(50);
-/// The time for which a new connection without a user is not closed for another: enough for a handshake and
-/// a login nearby, and so short that connections which never log in cannot hold up the queue for long.
-pub const NEWCOMER_TIME: Duration = Duration::from_millis(250);
+/// The time for which a new connection without a user is not closed for another. Within these bounds
+/// it is [`NEWCOMER_TURN`] for each such connection, because many handshakes at once take longer.
+pub const NEWCOMER_TIMES: RangeInclusive<Duration> =
+    Duration::from_millis(250)..=Duration::from_secs(2);
+/// So short that connections which never log in leave the listener's queue at 200 a second.
+pub const NEWCOMER_TURN: Duration = Duration::from_millis(5);
 /// The connections without a user below which an idle one of the largest user is closed first.
 pub const ANONYMOUS_KEPT: usize = 8;
 /// Interval at which calls of one connection are ended to make room for others.

@@ -2,7 +2,8 @@
 
 use crate::base::fair_queue::Holder;
 use crate::base::limits::{
-    NEWCOMER_TIME, RESERVED_CALLS_PART, REVOCATION_INTERVAL, REVOKED_PART, SHARE_BYTES_MIN,
+    CONNECTION_BYTES, NEWCOMER_TIMES, NEWCOMER_TURN, RESERVED_CALLS_PART, REVOCATION_INTERVAL,
+    REVOKED_PART, SHARE_BYTES_MIN, USER_REQUEST_BYTES_MIN,
 };
 use crate::net::connections::shares::{Amounts, Resource, Shares};
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::{Notify, oneshot};
 
 /// The part of the reserves that a call may use.
@@ -129,7 +130,14 @@ impl Account {
 
     /// Returns whether the connection has had no time yet to name its user.
     pub(super) fn is_newcomer(&self) -> bool {
-        self.state().user.name.is_empty() && self.opened.elapsed() < NEWCOMER_TIME
+        let is_anonymous = self.state().user.name.is_empty();
+        is_anonymous && self.opened.elapsed() < self.newcomer_time()
+    }
+
+    fn newcomer_time(&self) -> Duration {
+        let connections = self.holdings(Resource::Connections).0 / CONNECTION_BYTES;
+        let time = NEWCOMER_TURN.saturating_mul(connections.try_into().unwrap_or(u32::MAX));
+        time.clamp(*NEWCOMER_TIMES.start(), *NEWCOMER_TIMES.end())
     }
 
     /// Returns the bytes that the connection holds.
@@ -180,7 +188,16 @@ impl Account {
         if level.is_ample_for(bytes) {
             return true;
         }
-        let (bytes, (user, own)) = (bytes.min(level.size() / 2), self.holdings(resource));
+        let (user, own) = self.holdings(resource);
+        // A shortage can shrink a budget to the holding of another user. Other budgets then wait or
+        // revoke, but this one would refuse.
+        if resource == Requests
+            && user.saturating_add(bytes) <= USER_REQUEST_BYTES_MIN
+            && level.used + bytes <= self.shares.max(resource)
+        {
+            return true;
+        }
+        let bytes = bytes.min(level.size() / 2);
         // A rate empties a backlog slowly, so its user leaves as much free as it holds.
         let is_backlog = matches!(resource, Requests | LargeRequests)
             && self.state().user.has_rate.load(Relaxed);
@@ -420,6 +437,26 @@ mod tests {
         [1, -1, -1].into_iter().for_each(|bytes| large.shares.set_free_memory(bytes));
         assert!(fill([&large], Resource::Requests) < [37]);
         assert!(small.fits(Resource::Requests, MIB, Priority::Normal));
+    }
+
+    #[test]
+    fn small_user_sends_requests_when_the_minimum_shares_of_another_fill_a_shrunken_budget() {
+        let [large, small] = accounts(["a", "b"]);
+        large.shares.set_free_memory(-1);
+        large.change(Resource::Requests, 0, 5 * MIB);
+        assert_eq!(large.shares.level(Resource::Requests).free, 0);
+        assert_eq!(fill([&large, &small], Resource::Requests), [7, 1]);
+    }
+
+    #[test]
+    fn newcomer_among_many_is_spared_for_longer() {
+        let [few, many] = [1, 1000].map(|connections| {
+            let [account] = accounts([""]);
+            account.change(Resource::Connections, 0, connections * CONNECTION_BYTES);
+            account
+        });
+        let times = [few, many].map(|account| account.newcomer_time());
+        assert_eq!(times, [*NEWCOMER_TIMES.start(), *NEWCOMER_TIMES.end()]);
     }
 
     #[test]
