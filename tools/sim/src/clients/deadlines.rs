@@ -125,15 +125,19 @@ impl Cluster {
     }
 
     /// Checks that a request that was sent at this time is not old without an excuse: a late disturbance,
-    /// a member that had to replay its log, one that lost its disk or was removed and takes no part, or a write that was lost on its way.
+    /// a member that had to replay its log, one that takes no part because it has lost its disk, was
+    /// removed or has a disk that hangs for ever, or a write that was lost on its way.
     pub(crate) fn check_quiet(
         &self,
         member: Option<NodeId>,
         asked: Micros,
         what: impl Fn() -> String,
     ) {
-        let is_forgetful = |id: NodeId| self.nodes.machines[id.0 as usize - 1].is_forgetful();
-        if member.is_some_and(|id| is_forgetful(id) || self.oracle.has_removed(id)) {
+        let is_out = |id: NodeId| {
+            let machine = &self.nodes.machines[id.0 as usize - 1];
+            machine.is_forgetful() || machine.hung_until == u64::MAX || self.oracle.has_removed(id)
+        };
+        if member.is_some_and(is_out) {
             return;
         }
         let mut lost = self.requests.lost_forwards.iter();
