@@ -380,7 +380,8 @@ impl<'a, D: Disk> Recovery<'a, D> {
             }
             return Ok(());
         }
-        if scan.own.is_empty() && scan.later.is_none() && self.continues(later)? {
+        // Sectors of the next batch are then those of a torn one, whose zeroing has failed.
+        if scan.later.is_none() && self.continues(later)? {
             self.warnings.push(format!(
                 "{name} at offset {}: ignoring garbage after the segment's last batch; no entries \
                  are affected",

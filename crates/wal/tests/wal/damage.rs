@@ -611,6 +611,15 @@ fn recovery_after_failed_sync_survives_power_loss() {
 /// A recovery whose own write fails leaves remains of a torn batch behind.
 #[test]
 fn torn_batch_remains_are_cleared_later() {
+    append_after_failed_recovery(40);
+}
+
+#[test]
+fn torn_batch_remains_are_ignored_if_the_next_batch_began_a_segment() {
+    append_after_failed_recovery(7 * 4096);
+}
+
+fn append_after_failed_recovery(value_bytes: usize) {
     let disk = MemoryDisk::default();
     let mut wal =
         Wal::create(disk.clone(), IDENTITY, Options { segment_bytes: 8 * 4096, ..OPTIONS })
@@ -633,7 +642,7 @@ fn torn_batch_remains_are_cleared_later() {
         disk.process_died();
         let (mut wal, found) = open(&disk).unwrap();
         assert_eq!(found.entry_ids.len(), 1, "operation {at}");
-        wal.append(&batch(2, 2..=2, 40)).unwrap();
+        wal.append(&batch(2, 2..=2, value_bytes)).unwrap();
         drop(wal);
         disk.lose_power(|_| false);
         let (mut wal, found) =
@@ -642,7 +651,11 @@ fn torn_batch_remains_are_cleared_later() {
         wal.append(&batch(2, 3..=3, 5000)).unwrap();
         drop(wal);
         let (_, found) = open(&disk).unwrap();
-        assert_eq!((found.entry_ids.len(), found.warnings), (3, vec![]), "operation {at}");
+        assert_eq!(found.entry_ids.len(), 3, "operation {at}");
+        // Only the newest segment is cleared.
+        let is_harmless =
+            |it: &String| value_bytes > 4096 && it.ends_with("no entries are affected");
+        assert!(found.warnings.iter().all(is_harmless), "operation {at}: {:?}", found.warnings);
     }
 }
 
