@@ -428,12 +428,14 @@ impl Replica {
         for read in ready.reads {
             match read.id {
                 Lag::READ => self.health.lag.on_confirmed(read.index),
+                TimeRecords::READ => self.bound_time_records(read.index),
                 _ => self.reads.confirmed(read),
             }
         }
         for read in ready.reads_lost {
             match read {
                 Lag::READ => self.health.lag.on_lost(),
+                TimeRecords::READ => self.time_records.on_read_lost(),
                 _ => self.reads.lost(read),
             }
         }

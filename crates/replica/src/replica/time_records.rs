@@ -6,21 +6,41 @@ use crate::space::disk::DiskLevel;
 use crate::state::entry::Proposal;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::kind::RequestKind;
-use raft::{Index, Position, Term};
+use raft::{Index, Position, ReadId, Term};
 use std::collections::VecDeque;
 use wire::log::TimeRecord;
 
 /// The part of time records that is not replicated.
 #[derive(Debug, Default)]
 pub(super) struct TimeRecords {
-    /// The last entry that needs no further record from this member.
+    /// The last applied or proposed entry that needs no further record from this member.
     covered: Position,
-    /// Seconds that have begun, each with the last entry that a follower may have applied by then.
-    begun: VecDeque<(Position, u64)>,
+    /// Seconds that have begun, and whose last entry is not applied.
+    begun: VecDeque<Begun>,
+    /// Whether [`TimeRecords::READ`] is in flight.
+    is_reading: bool,
     /// Records that are not proposed yet, as during a transfer of leadership, each with its term.
     due: VecDeque<(Term, TimeRecord)>,
     /// See [`crate::ReadState::dated`].
     pub(super) dated: TimeRecord,
+}
+
+#[derive(Debug)]
+struct Begun {
+    second: u64,
+    /// The last entry that a follower may have applied by then.
+    at: Position,
+    /// Whether the read in flight was requested after the second began.
+    is_before_read: bool,
+}
+
+impl TimeRecords {
+    /// The id of the read that shows how far the followers' disks have come.
+    pub(super) const READ: ReadId = ReadId(u64::MAX);
+
+    pub(super) fn on_read_lost(&mut self) {
+        self.is_reading = false;
+    }
 }
 
 impl Replica {
@@ -43,28 +63,51 @@ impl Replica {
     /// Notes that a second has just begun, if this member leads and anything was written since its last
     /// record. The state of that second includes every write that a follower may have acknowledged.
     pub(super) fn record_time(&mut self, second: u64) {
-        let (context, records) = (&self.context, &mut self.time_records);
+        let (context, records) = (&mut self.context, &mut self.time_records);
         let at = Position::new(context.state.applied().term, context.node.read_index());
         // The other members check their archive once they know of the first upload.
         let has_begun_backup =
             self.archiving.archived > Index(0) && context.state.cluster().archived == Index(0);
-        if at <= records.covered && !has_begun_backup
+        if at <= records.begun.back().map_or(records.covered, |it| it.at) && !has_begun_backup
             || !context.leads(at.term)
             || context.state.feature_level() < FeatureLevel::TIMES
             || self.space.disk.level() == DiskLevel::Exhausted
         {
             return;
         }
-        records.covered = at;
-        records.begun.push_back((at, self.health.agreed_second(second)));
+        let second = self.health.agreed_second(second);
+        records.begun.push_back(Begun { second, at, is_before_read: false });
+        if at.index > context.status().commit && !records.is_reading {
+            records.is_reading = context.node.read(TimeRecords::READ).is_ok();
+            records.begun.iter_mut().for_each(|it| it.is_before_read = true);
+        }
+        self.complete_time_records();
+    }
+
+    /// Takes the index of the read. No member had applied a later entry when the seconds before it
+    /// began, and such an entry may not be committed for long.
+    pub(super) fn bound_time_records(&mut self, index: Index) {
+        let (applied, records) = (self.context.state.applied(), &mut self.time_records);
+        let (bound, mut covered) = (index.max(applied.index), records.covered);
+        records.is_reading = false;
+        records.begun.retain_mut(|it| {
+            if it.is_before_read {
+                it.at.index = it.at.index.min(bound);
+            }
+            let is_new = it.at > covered;
+            covered = covered.max(it.at);
+            is_new
+        });
         self.complete_time_records();
     }
 
     /// Completes the records of the seconds whose last entry has just been applied.
     pub(super) fn complete_time_records(&mut self) {
         let (state, records) = (&self.context.state, &mut self.time_records);
-        while let Some((at, second)) = records.begun.pop_front_if(|(at, _)| *at <= state.applied())
+        while let Some(Begun { second, at, .. }) =
+            records.begun.pop_front_if(|it| it.at <= state.applied())
         {
+            records.covered = records.covered.max(at);
             let (revision, archived) = (state.revision().0, self.archiving.archived.0);
             let record = TimeRecord { second, revision, index: at.index.0, archived };
             records.due.extend((at == state.applied()).then_some((at.term, record)));
@@ -80,7 +123,7 @@ impl Replica {
                 let entries = vec![entry.encode(context.proposals.next_origin())];
                 let Ok(at) = context.node.propose(entries) else { return };
                 // A record does not call for another one, or an idle cluster would write forever.
-                if at.index == records.covered.index.next() {
+                if at.index == records.covered.index.next() && records.begun.is_empty() {
                     records.covered = at;
                 }
             }

@@ -6,11 +6,13 @@ use raft::{Body, Message, NodeId};
 use replica::{
     FeatureLevel, Input, LeaseQuery, PeerMessage, Proposal, Reply, RequestId, RequestKind,
 };
-use store::LeaseId;
+use store::{LeaseId, Revision};
 use wire::log::FollowChange;
 use wire::log::follow_change::Step;
 
 use crate::cluster::{Cluster, id, put};
+
+const SECOND: u64 = 1_800_000_000;
 
 fn connected() -> (Cluster, NodeId) {
     let (mut cluster, leader) = Cluster::led(3, 1);
@@ -52,6 +54,11 @@ fn ask(cluster: &mut Cluster, at: NodeId, query: LeaseQuery) -> RequestId {
     cluster.round(at, vec![Input::Lease { request, lease: LeaseId(7), query }]);
     cluster.settle();
     request
+}
+
+fn revisions_at(cluster: &Cluster, member: NodeId, second: u64) -> Vec<Revision> {
+    let samples = cluster.life(member).published.cluster.times.at(second, SECOND + 9);
+    samples.iter().map(|sample| sample.revision).collect()
 }
 
 #[test]
@@ -155,15 +162,49 @@ fn read_at_a_follower_does_not_wait_for_its_disk() {
 
 #[test]
 fn second_begins_with_the_writes_that_a_follower_has_acknowledged_and_no_later_one() {
-    const SECOND: u64 = 1_800_000_000;
     let (mut cluster, leader) = connected();
     write_behind_the_leader(&mut cluster, put("k", "before"));
     cluster.round(leader, vec![Input::Second(SECOND)]);
     write_behind_the_leader(&mut cluster, put("k", "after"));
     let_the_leader_know(&mut cluster);
     let before = cluster.get(leader, "k").unwrap().create_revision;
-    let samples = cluster.life(leader).published.cluster.times.at(SECOND, SECOND);
-    assert_eq!(samples.iter().map(|sample| sample.revision).collect::<Vec<_>>(), [before]);
+    assert_eq!(revisions_at(&cluster, leader, SECOND), [before]);
+}
+
+#[test]
+fn second_begins_without_a_write_that_no_follower_has_written() {
+    let (mut cluster, leader) = connected();
+    let begin = |cluster: &mut Cluster, second| {
+        cluster.round(leader, vec![Input::Second(second)]);
+        cluster.settle();
+    };
+    cluster.put(leader, "k", "before");
+    cluster.settle();
+    cluster.frozen = cluster.alive().into_iter().filter(|id| *id != leader).collect();
+    cluster.put(leader, "k", "after");
+    cluster.settle();
+    (SECOND..SECOND + 3).for_each(|second| begin(&mut cluster, second));
+    cluster.frozen.clear();
+    cluster.tick(2);
+    begin(&mut cluster, SECOND + 3);
+    let kv = cluster.get(leader, "k").unwrap();
+    assert_eq!(revisions_at(&cluster, leader, SECOND + 2)[0], kv.create_revision);
+    assert_eq!(revisions_at(&cluster, leader, SECOND + 3), [kv.mod_revision]);
+}
+
+#[test]
+fn reads_are_served_while_one_follower_is_silent_and_the_other_cannot_write() {
+    let (mut cluster, leader) = connected();
+    let silent = cluster.follower();
+    cluster.isolate(silent);
+    let election_ticks = cluster.config(leader).raft.election_ticks;
+    cluster.tick(2 * election_ticks);
+    cluster.frozen = cluster.alive().into_iter().filter(|id| *id != leader).collect();
+    cluster.put(leader, "k", "v");
+    cluster.settle();
+    let read = cluster.read(leader);
+    cluster.settle();
+    assert_eq!(cluster.reply(read), Some(&Reply::Readable));
 }
 
 #[test]
