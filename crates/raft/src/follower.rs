@@ -23,6 +23,8 @@ pub(crate) struct Follower {
     election_timeout: u32,
     /// A lower one that holds since the connection to the leader broke, or the leadership was lost.
     early_timeout: Option<u32>,
+    /// Whether another member has campaigned since the leader was last heard.
+    is_doubt_shared: bool,
     reads: FollowerReads,
     /// The index up to which this member's disk completes a quorum, and the leader's mark there.
     committable: Option<(Index, Option<Mark>)>,
@@ -31,9 +33,16 @@ pub(crate) struct Follower {
 /// See [`crate::Node`].
 impl Hash for Follower {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Follower { leader, elapsed, election_timeout: _, early_timeout, reads, committable } =
-            self;
-        (leader, early_timeout.is_some(), elapsed, reads, committable).hash(state);
+        let Follower {
+            leader,
+            elapsed,
+            election_timeout: _,
+            early_timeout,
+            is_doubt_shared,
+            reads,
+            committable,
+        } = self;
+        (leader, early_timeout.is_some(), is_doubt_shared, elapsed, reads, committable).hash(state);
     }
 }
 
@@ -52,6 +61,7 @@ impl Follower {
             elapsed: 0,
             election_timeout,
             early_timeout: None,
+            is_doubt_shared: false,
             reads: FollowerReads::default(),
             committable: None,
         }
@@ -118,10 +128,16 @@ impl Follower {
             && core.is_voter()
         {
             core.silence.suspect(leader, core.hard_state.term, self.elapsed);
-            if self.elapsed >= campaigns_at {
+            if self.elapsed >= campaigns_at || self.is_doubt_shared {
                 self.campaign_early(core, leader);
             }
         }
+    }
+
+    /// Notes that another member asks for pre-votes, so that a silence is not only one of this
+    /// member's link. That member may be unable to win, because its log is shorter.
+    pub(crate) fn note_campaign(&mut self, core: &Core) {
+        self.is_doubt_shared = self.leader.is_some() && core.silence.limits(&core.config).is_some();
     }
 
     pub(crate) fn on_append(
@@ -315,6 +331,7 @@ impl Follower {
         }
         self.elapsed = 0;
         self.early_timeout = None;
+        self.is_doubt_shared = false;
         self.leader = Some(from);
     }
 }

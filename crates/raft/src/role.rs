@@ -178,7 +178,7 @@ impl Role {
         }
     }
 
-    /// Answers how a vote would go, and changes nothing.
+    /// Answers how a vote would go, and changes neither term nor vote.
     fn on_pre_vote(
         &mut self,
         core: &mut Core,
@@ -190,10 +190,10 @@ impl Role {
         let granted = term > ours && is_up_to_date && !self.protects_leader(core, from);
         let term = if granted { term } else { ours };
         core.send_in(term, from, Body::PreVoteReply { granted });
-        if let Role::Candidate(candidate) = self
-            && !is_up_to_date
-        {
-            candidate.ask_again(core, from);
+        match self {
+            Role::Candidate(candidate) if !is_up_to_date => candidate.ask_again(core, from),
+            Role::Follower(follower) if !granted => follower.note_campaign(core),
+            Role::Candidate(_) | Role::Follower(_) | Role::Leader(_) => {}
         }
         Transition::Stay
     }

@@ -54,8 +54,11 @@ impl Silence {
     pub(crate) fn limits(&self, config: &Config) -> Option<(u32, u32)> {
         let [now, before] = self.periods;
         let least = config.silence_ticks_min.filter(|_| !now.has_erred && !before.has_erred)?;
-        let (longest, election) =
-            (now.longest.max(before.longest), 2 * (self.round_trip + self.write));
+        let longest = now.longest.max(before.longest);
+        // While a write hangs, a campaign would depose the leader and could not replace it.
+        let write = self.write.max(self.writing.saturating_sub(1));
+        let election =
+            write.saturating_add(self.round_trip).saturating_mul(2).min(config.election_ticks);
         Some((least + election, least.max(longest + longest / 2) + election))
     }
 

@@ -31,7 +31,8 @@ impl Leader {
         for (peer, progress) in &self.progress {
             let sent = progress.sent_within(CONDITIONAL_BYTES_MAX);
             let known = progress.commit_sent.max(progress.matched());
-            if sent <= known {
+            // Reads would wait for the report of a peer that is silent.
+            if sent <= known || !progress.is_alive() {
                 continue;
             }
             let held = |id| if id == *peer { sent } else { self.held(core, id, Progress::matched) };
