@@ -67,9 +67,9 @@ fn cost_and_lag(site: &mut Site<'_>) -> Result<Vec<Figure>> {
     let [alone, followed] = totals.map(|(cpu_micros, puts)| cpu_micros / puts as f64);
     let seconds = (CPU_WINDOWS / 2) as f64 * window.as_secs_f64();
     Ok(vec![
-        Figure::rate("puts/s with a follower", totals[1].1 as f64 / seconds),
+        Figure::rate("puts/s with a standby", totals[1].1 as f64 / seconds),
         Figure::new("etcd's CPU per put, alone", alone, micros),
-        Figure::new("etcd's relative CPU with a follower", followed / alone, short),
+        Figure::new("etcd's relative CPU with a standby", followed / alone, short).detail(),
         Figure::new("lag p50", quantile(&lags, 0.5), micros),
         Figure::new("lag p99", quantile(&lags, 0.99), micros),
     ])

@@ -64,7 +64,7 @@ pub fn lists(site: &Site<'_>) -> Result<Vec<Figure>> {
     let busy = median_get()?;
     Ok(vec![
         Figure::new("get p50", busy, micros),
-        Figure::new("get p50 relative to no lists", busy / idle, short),
+        Figure::new("get p50 relative to no lists", busy / idle, short).detail(),
         Figure::rate("lists/s", without_errors(listing.stop()?)?.per_second),
     ])
 }

@@ -23,7 +23,7 @@ pub fn measure(site: &Site<'_>) -> Result<Vec<Figure>> {
     };
     Ok(vec![
         relative("relative CPU per put, one user", 1, 1)?,
-        relative("relative CPU per put, many users", site.sizes.tenants, PERMISSIONS)?,
+        relative("relative CPU per put, many users", site.sizes.tenants, PERMISSIONS)?.detail(),
     ])
 }
 
