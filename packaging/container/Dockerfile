@@ -20,5 +20,5 @@ VOLUME /var/lib/raft-kv
 EXPOSE 2379 2380
 # With TLS or authentication, the check takes its settings from the ETCDCTL_* variables.
 HEALTHCHECK --interval=10s --timeout=10s --start-period=5m CMD ["raft-kv", "endpoint", "health"]
-# Adds the defaults that a member's variables and arguments leave open; see docs/helm.md.
+# Adds the defaults that a member's variables and arguments leave open; see docs/image.md.
 ENTRYPOINT ["raft-kv-entrypoint"]

@@ -45,7 +45,8 @@ ABSENT = {
 def check_files() -> None:
     run("promtool", "check", "rules", "--lint-fatal", RULES)
     rule_cases.check(RULES, ALERTS, FOLDER)
-    documented = re.findall(r"^\| `(RaftKv\w+)`", Path("docs/monitoring.md").read_text(), re.M)
+    page = Path("docs/reference/alerts.md").read_text()
+    documented = re.findall(r"^\| `(RaftKv\w+)`", page, re.M)
     assert documented == ALERTS, (
         f"the manual's alerts differ in order or in {set(documented) ^ set(ALERTS)}"
     )

@@ -1,4 +1,4 @@
-# Prometheus alert rules for Raft-KV. docs/monitoring.md says what each alert means and what to do.
+# Prometheus alert rules for Raft-KV. docs/reference/alerts.md says what each alert means and what to do.
 #
 # Each cluster needs a scrape job of its own, with `raft-kv` in its name. Every selector has the
 # same job matcher, which the Helm chart replaces with the job of its release.

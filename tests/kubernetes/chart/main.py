@@ -182,7 +182,7 @@ def wait_for_backup(release: Release) -> str:
 
 
 def verify_backup(release: Release) -> None:
-    """Runs the command of docs/helm.md with a member's volumes, as `kubectl exec` would."""
+    """Runs the command of docs/reference/chart.md on a member's volumes, like `kubectl exec`."""
     pod, image = release.pod(0), release.kubelet.image
     mounts = [pod.mount(mount) for mount in pod.container["volumeMounts"]]
 

@@ -74,7 +74,7 @@ class Release:
         self.values.append(f"backup.keySecretName={self.name}-backup-key")
 
     def use_jwt_key(self) -> None:
-        """Mounts a key as docs/helm.md does. A member does not start unless it can read the file."""
+        """Mounts a key as in docs/reference/chart.md. A member starts only if it can read it."""
         kubectl(f"create secret generic {self.name}-jwt --from-literal=key={secrets.token_hex(32)}")
         self.values += [
             f"extraVolumes[0].name=jwt,extraVolumes[0].secret.secretName={self.name}-jwt",

@@ -85,7 +85,7 @@ pub struct Compare {
     /// Directory for the results [default: target/compare]
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
-    /// Write a summary of the results into docs/performance.md, and the headline figures into README.md
+    /// Write the results into docs/performance.md, docs/reference/benchmarks.md and README.md
     #[arg(long)]
     pub write_docs: bool,
 }

@@ -2,7 +2,7 @@
 //!
 //! `bench compare` starts three members of each system on the same disk, drives both with the same
 //! load generator (`raft-kv bench`) in turn, row by row, and samples processes, disk and the rest
-//! of the machine meanwhile. `docs/performance.md` describes the measurements.
+//! of the machine meanwhile. `docs/reference/benchmarks.md` describes the measurements.
 
 mod arguments;
 mod block_device;

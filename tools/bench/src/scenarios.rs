@@ -164,7 +164,7 @@ pub fn all(settings: &Settings) -> Vec<Scenario> {
     values.chain(others).chain(keys).collect()
 }
 
-/// Returns the names of the scenarios that docs/performance.md has apart from the main results.
+/// Returns the names of the scenarios that the manual has apart from the main results.
 pub fn own_sections() -> Vec<&'static str> {
     let is_main = |it: &Scenario| it.groups.contains(&Usual) || it.groups.contains(&Headline);
     all(&QUICK).into_iter().filter(|it| !is_main(it)).map(|it| it.name).collect()

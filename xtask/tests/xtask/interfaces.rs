@@ -54,7 +54,7 @@ fn check(name: &str, items_of: impl Fn(&Path) -> Items) {
     let missing: Vec<&str> = released.lines().filter(|item| !remains(item)).collect();
     assert!(
         missing.is_empty(),
-        "these items of the last release are missing or changed; see docs/compatibility.md:\n{}",
+        "these items of the last release are missing or changed; see docs/upgrades.md:\n{}",
         missing.join("\n")
     );
 }

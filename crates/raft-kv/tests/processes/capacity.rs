@@ -1,6 +1,6 @@
 //! A release build at the limits of its memory and of small file systems. `.ci/nightly space` runs
-//! these tests, and they print the figures of the sizing section in `docs/operations.md`, and of
-//! `docs/reference/limits.md`.
+//! these tests, and they print the figures about memory, disks and large writes in
+//! `docs/reference/benchmarks.md`.
 //!
 //! | variable | what |
 //! |---|---|

@@ -1,14 +1,15 @@
-//! Writes the generated parts of docs/performance.md and README.md.
+//! Writes the generated parts of docs/performance.md, docs/reference/benchmarks.md and README.md.
 
 use std::fs;
 
-use super::markdown::{self, Extent};
+use super::markdown::{self, Extent, Page};
 use super::plots;
 use crate::error::{Context, Error, Result};
 use crate::findings::Findings;
 use crate::programs::root;
 
 const PERFORMANCE: &str = "docs/performance.md";
+const BENCHMARKS: &str = "docs/reference/benchmarks.md";
 
 /// Flags whose values are paths on the machine of the run.
 const PATH_FLAGS: [&str; 4] = ["--etcd", "--raft-kv", "--data", "--out"];
@@ -20,9 +21,7 @@ pub fn write(mut findings: Findings, sections: &[&str]) -> Result {
     for &section in sections {
         let mut own = Findings::new(findings.full, findings.machine.clone());
         own.scenarios = findings.scenarios.extract_if(.., |it| it.name == section).collect();
-        if markdown::has_figures(&own) {
-            rewrite(PERFORMANCE, Some(section), &render(&own, Extent::Section))?;
-        }
+        write_pages(&own, Some(section))?;
     }
     if !markdown::has_figures(&findings) {
         return Ok(());
@@ -31,8 +30,7 @@ pub fn write(mut findings: Findings, sections: &[&str]) -> Result {
         let path = root().join("docs/images").join(chart.file_name);
         fs::write(&path, chart.svg).context(path.display())?;
     }
-    let summary = render(&findings, Extent::Summary);
-    rewrite(PERFORMANCE, None, &(summary + &plots::links(&findings, "images/")))?;
+    write_pages(&findings, None)?;
     let Some(table) = headline else {
         println!("README.md is unchanged: a headline figure is missing; use --only headline");
         return Ok(());
@@ -40,10 +38,28 @@ pub fn write(mut findings: Findings, sections: &[&str]) -> Result {
     rewrite("README.md", None, &table)
 }
 
+/// Writes the figures of a section, or the main results, into the pages to which they belong.
+fn write_pages(findings: &Findings, section: Option<&str>) -> Result {
+    let extent = if section.is_some() { Extent::Section } else { Extent::Summary };
+    for (page, path) in [(Page::Guide, PERFORMANCE), (Page::Reference, BENCHMARKS)] {
+        let Some(mut text) = markdown::render_page(findings, &own_command(), extent, page) else {
+            continue;
+        };
+        if page == Page::Guide && section.is_none() {
+            text += &plots::links(findings, "images/");
+        }
+        rewrite(path, section, &text)?;
+    }
+    Ok(())
+}
+
 /// Renders the results of this run, with its command line.
 pub fn render(findings: &Findings, extent: Extent) -> String {
-    let words = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
-    markdown::render(findings, &command(words), extent)
+    markdown::render(findings, &own_command(), extent)
+}
+
+fn own_command() -> String {
+    command(std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()))
 }
 
 /// Returns the marks around the figures of a section, or around all others.
@@ -105,9 +121,13 @@ mod tests {
 
     #[test]
     fn documents_have_their_marks() {
-        let own =
-            crate::scenarios::own_sections().into_iter().map(|name| (PERFORMANCE, Some(name)));
-        for (path, section) in [(PERFORMANCE, None), ("README.md", None)].into_iter().chain(own) {
+        let mut marked = vec![(PERFORMANCE, None), (BENCHMARKS, None), ("README.md", None)];
+        marked.push((PERFORMANCE, Some("cloud-regions-3")));
+        for name in crate::scenarios::own_sections() {
+            let path = if name == "cloud-silent-leader" { PERFORMANCE } else { BENCHMARKS };
+            marked.push((path, Some(name)));
+        }
+        for (path, section) in marked {
             let text = fs::read_to_string(root().join(path)).unwrap();
             assert!(replaced(&text, &marks(section), "").is_some(), "{path}: {section:?}");
         }

@@ -20,6 +20,9 @@ const HEADLINE: [(&str, &str, &str); 7] = [
     ("Paused leader", "median", "Leader's machine silent, to the next write, median"),
 ];
 
+/// The guide's figures besides the headline: the start and the end of a line's label.
+const IN_GUIDE: [(&str, &str); 2] = [("3 members 30 ms", "p50"), ("Paused leader", "")];
+
 const SECTIONS: [(Standing, &str); 3] = [
     (Standing::AheadOrLevel, "Where Raft-KV is ahead or level"),
     (Standing::Behind, "Where etcd is ahead"),
@@ -36,6 +39,14 @@ pub enum Extent {
     All,
 }
 
+/// A page of the manual that has figures. Each figure is on one of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Page {
+    /// The headline figures, those of `IN_GUIDE`, and the main results in which etcd is ahead.
+    Guide,
+    Reference,
+}
+
 /// Renders the results. `command` is the command line that repeats the run.
 pub fn render(findings: &Findings, command: &str, extent: Extent) -> String {
     let mut text = introduction(findings, command);
@@ -43,14 +54,7 @@ pub fn render(findings: &Findings, command: &str, extent: Extent) -> String {
     lines.retain(|line| extent == Extent::All || !line.figure.is_detail);
     match extent {
         Extent::Section => return text + "\n" + &figures(lines.iter()),
-        Extent::Summary => {
-            for (standing, heading) in SECTIONS {
-                let lines = lines.iter().filter(|line| line.standing() == Some(standing));
-                if lines.clone().next().is_some() {
-                    text += &format!("\n### {heading}\n\n{}", figures(lines));
-                }
-            }
-        }
+        Extent::Summary => text += &by_standing(&lines),
         Extent::All => {
             if let Some(why) = &findings.incomplete {
                 text += &format!("\n**Incomplete: it ended early ({why}).**\n");
@@ -59,6 +63,49 @@ pub fn render(findings: &Findings, command: &str, extent: Extent) -> String {
         }
     }
     text + &distance::render(findings) + &problems(findings)
+}
+
+/// Renders the figures that belong on one page, or returns `None` if there are none.
+pub fn render_page(
+    findings: &Findings,
+    command: &str,
+    extent: Extent,
+    page: Page,
+) -> Option<String> {
+    let mut lines = lines::all(findings);
+    lines.retain(|line| !line.figure.is_detail && page_of(line, extent) == page);
+    if lines.is_empty() {
+        return None;
+    }
+    let mut text = introduction(findings, command);
+    if extent == Extent::Section {
+        return Some(text + "\n" + &figures(lines.iter()));
+    }
+    text += &by_standing(&lines);
+    if page == Page::Reference {
+        text = text + &distance::render(findings) + &problems(findings);
+    }
+    Some(text)
+}
+
+fn page_of(line: &Line, extent: Extent) -> Page {
+    let mut labels = HEADLINE.into_iter().map(|(start, end, _)| (start, end)).chain(IN_GUIDE);
+    let is_named =
+        labels.any(|(start, end)| line.label.starts_with(start) && line.label.ends_with(end));
+    let is_behind = extent == Extent::Summary && line.standing() == Some(Standing::Behind);
+    if is_named || is_behind { Page::Guide } else { Page::Reference }
+}
+
+/// Renders one table for each standing that a line has.
+fn by_standing(lines: &[Line]) -> String {
+    let mut text = String::new();
+    for (standing, heading) in SECTIONS {
+        let lines = lines.iter().filter(|line| line.standing() == Some(standing));
+        if lines.clone().next().is_some() {
+            text += &format!("\n### {heading}\n\n{}", figures(lines));
+        }
+    }
+    text
 }
 
 /// Returns whether the summary has any figure.

@@ -1,5 +1,5 @@
 //! The manual's procedures after which clients restart: the restore of `docs/restore.md`, and the
-//! recovery from a lost quorum of `docs/members.md`.
+//! recovery from a lost quorum of `docs/recovery.md`.
 
 use std::time::{Duration, Instant};
 

@@ -30,7 +30,7 @@ fn metrics_of_the_last_release_remain() {
         let missing: Vec<&str> = released.lines().filter(|it| !current.contains(*it)).collect();
         assert!(
             missing.is_empty(),
-            "these metrics of the last release are missing or changed; see docs/compatibility.md:\n{}",
+            "these metrics of the last release are missing or changed; see docs/upgrades.md:\n{}",
             missing.join("\n")
         );
     });
