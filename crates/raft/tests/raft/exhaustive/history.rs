@@ -89,6 +89,17 @@ impl History {
                 return Err(format!("a quorum has on disk what is committed: {}", entry.at));
             }
         }
+        if let Some((entry, _)) = self.committed.last().filter(|_| bounds.changes.is_empty()) {
+            // This finds figure 8 a term before its entry is replaced.
+            let last = |member: &Known| member.disk.last().map(|entry| entry.at);
+            for lacking in members.iter().filter(|member| !holds(&member.disk, entry)) {
+                let would_vote =
+                    |id| members.iter().any(|it| it.id == id && last(it) <= last(lacking));
+                if bounds.first().is_quorum(would_vote) {
+                    return Err(format!("no log without what is committed can win: {}", entry.at));
+                }
+            }
+        }
         for (a, b) in [(0, 1), (0, 2), (1, 2)] {
             // Log matching (section 5.3): logs that have parted never meet again.
             let both = members[a].log.iter().zip(&members[b].log);

@@ -92,7 +92,16 @@ fn one_leader_with_a_command_slow_disks_and_a_crash() {
 #[test]
 #[ignore = "takes minutes"]
 fn one_leader_with_two_commands_slow_disks_and_a_crash() {
-    search(Bounds { proposals: 2, writes_max: 2, crashes: 1, ..Bounds::elections(&[&[1]]) });
+    let slow = Bounds { fast_paths: false, ..Bounds::elections(&[&[1]]) };
+    search(Bounds { proposals: 2, writes_max: 2, crashes: 1, ..slow });
+}
+
+/// With the fast paths, that search needs more than 4 GiB. These two have a part of it each.
+#[test]
+#[ignore = "takes a minute"]
+fn one_leader_with_fast_paths_and_slow_disks() {
+    search(Bounds { proposals: 1, writes_max: 2, crashes: 1, ..Bounds::elections(&[&[1]]) });
+    search(Bounds { proposals: 2, writes_max: 1, ..Bounds::elections(&[&[1]]) });
 }
 
 /// The next leader keeps or replaces what the last one left, on disk or not, committed or not.
@@ -204,10 +213,10 @@ fn figure_8() {
     search(Bounds { single_entries: true, fast_paths: false, ..Bounds::elections(terms) });
 }
 
+/// A fourth term would have too many messages. Its winner is known from the logs of the third.
 #[test]
-#[ignore = "takes a minute"]
 fn figure_8_with_fast_paths() {
-    let terms: &[&[u64]] = &[&[1], &[3], &[1], &[3]];
+    let terms: &[&[u64]] = &[&[1], &[3], &[1]];
     search(Bounds { single_entries: true, ..Bounds::elections(terms) });
 }
 
