@@ -98,10 +98,11 @@ async fn server(behavior: Behavior) -> (String, Arc<AtomicU32>) {
     (address, asked)
 }
 
-/// An address where nobody listens.
+/// Returns an address that refuses connections. It stays bound, or another test's server could get it.
 async fn nobody() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    listener.local_addr().unwrap().to_string()
+    let socket = Box::leak(Box::new(tokio::net::TcpSocket::new_v4().unwrap()));
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    socket.local_addr().unwrap().to_string()
 }
 
 /// An endpoint as that of a process that stands still: the kernel takes connections, nobody
