@@ -16,12 +16,25 @@ const PURGE_MILLISECONDS: c_long = 100;
 
 unsafe extern "C" {
     fn mi_option_set_default(option: c_int, value: c_long);
+    fn mi_option_set(option: c_int, value: c_long);
+    fn mi_collect(force: bool);
 }
 
 /// Makes freed memory return to the system soon. Must be called before any thread is started.
 pub fn configure() {
     // SAFETY: the function checks the option's number, and no other thread reads the options yet.
     unsafe { mi_option_set_default(PURGE_DELAY, PURGE_MILLISECONDS) }
+    server::register_memory_return(return_at_once);
+}
+
+fn return_at_once(is_wanted: bool) {
+    // SAFETY: mimalloc allows both calls on any thread. The option is one aligned word, which other
+    // threads read anew for each decision.
+    unsafe {
+        // Without a delay, mimalloc no longer looks at memory that is waiting for one.
+        mi_collect(true);
+        mi_option_set(PURGE_DELAY, if is_wanted { 0 } else { PURGE_MILLISECONDS });
+    }
 }
 
 #[cfg(test)]

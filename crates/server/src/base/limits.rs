@@ -203,11 +203,19 @@ pub const TCP_KEEPALIVE_RETRIES: u32 = 3;
 pub const CONNECTION_BYTES: usize = 40 << 10;
 /// Bytes of each budget for requests and responses that a connection may always have.
 pub const SHARE_BYTES_MIN: usize = 8 << 10;
-/// Bytes of the budget for requests that a user may have although memory is short: a few stream windows.
-pub const USER_REQUEST_BYTES_MIN: usize = 4 * STREAM_WINDOW_BYTES as usize;
+/// Bytes of a budget that a user may have although memory is short, up to [`BUDGET_KEPT_PART`] of it:
+/// a few stream windows.
+pub const USER_BYTES_MIN: usize = 4 * STREAM_WINDOW_BYTES as usize;
 /// The part of the memory limit that the budgets leave free, as a divisor. It covers the growth of
 /// the process between two measurements, and the minimum shares.
 pub const MEMORY_MARGIN_PART: u64 = 16;
+/// The margin of a small limit, up to a fifth of it. A checkpoint, the first calls of new connections
+/// and the allocator's partly used pages do not shrink with the limit. A development build has that
+/// much more resident code, which the system can evict.
+pub const MEMORY_MARGIN_MIN: u64 = if cfg!(debug_assertions) { 0 } else { 24 << 20 };
+/// The free memory below which the allocator keeps no freed memory. Large requests make it keep up to
+/// half of this, which exceeds the margin of a small limit.
+pub const FREED_MEMORY_BYTES: isize = 32 << 20;
 /// The part of the free memory by which the budgets may grow between two measurements, as a divisor.
 /// A charged byte can cost two, because it is copied and the allocator keeps freed memory for a while.
 pub const FREE_MEMORY_PART: isize = 2;

@@ -1,7 +1,10 @@
 //! Keeps the budgets in step with the memory that the member has, and with its limit.
 
-use crate::base::limits::{MEMORY_BASE_BYTES, MEMORY_MARGIN_PART, RESIZE_INTERVAL, SPACE_INTERVAL};
-use crate::base::os::{memory, process_stats};
+use crate::base::limits::{
+    FREED_MEMORY_BYTES, MEMORY_BASE_BYTES, MEMORY_MARGIN_MIN, MEMORY_MARGIN_PART, RESIZE_INTERVAL,
+    SPACE_INTERVAL,
+};
+use crate::base::os::{freed_memory, memory, process_stats};
 use crate::node::shared::Shared;
 use crate::node::space::note_limits;
 use crate::node::threads::inbox::NodeInbox;
@@ -13,29 +16,37 @@ use store::Usage;
 
 /// Runs for as long as the member does.
 pub async fn follow(member: Arc<Shared>, inbox: NodeInbox) {
-    let mut limit_read_at = Instant::now();
+    let (mut limit_read_at, mut is_short) = (Instant::now(), false);
     loop {
         if limit_read_at.elapsed() >= RESIZE_INTERVAL {
             limit_read_at = Instant::now();
             follow_limit(&member, &inbox);
         }
-        note_free_memory(&member);
+        let free = free_memory(&member);
+        member.resources.shares.set_free_memory(free);
+        // It stays short a little longer, or the returned memory itself would end the shortage.
+        if is_short != (free < FREED_MEMORY_BYTES << u8::from(is_short)) {
+            is_short = !is_short;
+            freed_memory::return_at_once(is_short);
+        }
         member.access.rates().prune();
         tokio::time::sleep(SPACE_INTERVAL).await;
     }
 }
 
-/// Measures the process, because the store's real memory is between once and twice its size.
-fn note_free_memory(member: &Shared) {
-    let (limit, shares) = (member.setup.memory().limit, &member.resources.shares);
+/// Returns the memory that budgets may take. Measures the process, because the store's real memory is
+/// between once and twice its size.
+fn free_memory(member: &Shared) -> isize {
+    let (limit, view) = (member.setup.memory().limit, &member.published.load().view);
+    let Usage { unwritten, cached, .. } = view.cache().usage();
     let estimate = || {
-        let view = &member.published.load().view;
-        let Usage { unwritten, cached, .. } = view.cache().usage();
-        MEMORY_BASE_BYTES + view.memory() * 3 / 2 + unwritten + cached + shares.all_used() as u64
+        let budgets = member.resources.shares.all_used() as u64;
+        MEMORY_BASE_BYTES + view.memory() * 3 / 2 + unwritten + cached + budgets
     };
     let resident = process_stats::resident_bytes().unwrap_or_else(estimate);
+    let margin = (limit / MEMORY_MARGIN_PART).max(MEMORY_MARGIN_MIN.min(limit / 5));
     let signed = |bytes: u64| isize::try_from(bytes).unwrap_or(isize::MAX);
-    shares.set_free_memory(signed(limit - limit / MEMORY_MARGIN_PART) - signed(resident));
+    signed(limit - margin) - signed(resident)
 }
 
 fn follow_limit(member: &Shared, inbox: &NodeInbox) {

@@ -2,8 +2,8 @@
 
 use crate::base::fair_queue::Holder;
 use crate::base::limits::{
-    CONNECTION_BYTES, NEWCOMER_TIMES, NEWCOMER_TURN, RESERVED_CALLS_PART, REVOCATION_INTERVAL,
-    REVOKED_PART, SHARE_BYTES_MIN, USER_REQUEST_BYTES_MIN,
+    BUDGET_KEPT_PART, CONNECTION_BYTES, NEWCOMER_TIMES, NEWCOMER_TURN, RESERVED_CALLS_PART,
+    REVOCATION_INTERVAL, REVOKED_PART, SHARE_BYTES_MIN, USER_BYTES_MIN,
 };
 use crate::net::connections::shares::{Amounts, Resource, Shares};
 use bytes::Bytes;
@@ -179,7 +179,9 @@ impl Account {
     /// Returns whether the connection may take so many more bytes. More than half of the budget
     /// count as half, so that any item fits some time.
     pub fn fits(&self, resource: Resource, bytes: usize, priority: Priority) -> bool {
-        use Resource::{Events, LargeRequests, Requests, Responses, Results};
+        use Resource::{
+            Events, LargeRequests, LastingCalls, Requests, Responses, Results, Watchers,
+        };
         let has_minimum = matches!(resource, Requests | Responses | Events | Results);
         if has_minimum && self.held(resource).saturating_add(bytes) <= SHARE_BYTES_MIN {
             return true;
@@ -189,11 +191,12 @@ impl Account {
             return true;
         }
         let (user, own) = self.holdings(resource);
-        // A shortage can shrink a budget to the holding of another user. Other budgets then wait or
-        // revoke, but this one would refuse.
-        if resource == Requests
-            && user.saturating_add(bytes) <= USER_REQUEST_BYTES_MIN
-            && level.used + bytes <= self.shares.max(resource)
+        // A shortage can shrink a budget to the holding of another user. A call can wait for the other
+        // budgets, but these would refuse it, or have to end hundreds of that user's calls first.
+        let max = self.shares.max(resource);
+        if matches!(resource, Requests | LastingCalls | Watchers)
+            && user.saturating_add(bytes) <= USER_BYTES_MIN.min(max / BUDGET_KEPT_PART)
+            && level.used + bytes <= max
         {
             return true;
         }
@@ -440,12 +443,15 @@ mod tests {
     }
 
     #[test]
-    fn small_user_sends_requests_when_the_minimum_shares_of_another_fill_a_shrunken_budget() {
-        let [large, small] = accounts(["a", "b"]);
-        large.shares.set_free_memory(-1);
-        large.change(Resource::Requests, 0, 5 * MIB);
-        assert_eq!(large.shares.level(Resource::Requests).free, 0);
-        assert_eq!(fill([&large, &small], Resource::Requests), [7, 1]);
+    fn small_user_fits_when_a_budget_has_shrunk_to_the_holding_of_another() {
+        for resource in [Resource::Requests, Resource::LastingCalls, Resource::Watchers] {
+            let [large, small] = accounts(["a", "b"]);
+            large.shares.set_free_memory(-1);
+            large.change(resource, 0, 5 * MIB);
+            assert_eq!(large.shares.level(resource).free, 0);
+            fill([&large, &small], resource);
+            assert_eq!([large, small].map(|it| it.held(resource)), [5 * MIB, USER_BYTES_MIN]);
+        }
     }
 
     #[test]
