@@ -88,13 +88,15 @@ impl Cluster {
         self.is_loaded = false;
 
         // Either end of a missing link may lose its leader at any time.
-        let mut ids = self.faults.shuffled(&self.ids()).into_iter();
+        let mut ids = self.faults.shuffled(&self.ids());
         let is_linked =
             |id: &NodeId| self.ids().iter().all(|peer| !self.network.is_cut((*id, *peer)));
-        let via = ids
-            .find(|id| self.is_alive(*id) && is_linked(id))
-            .expect("one link is missing at most");
-        self.must_do(via, &put(KEY, vec![b'v'; VALUE_BYTES as usize]));
+        ids.retain(|id| self.is_alive(*id) && is_linked(id));
+        let via = *ids.first().expect("one link is missing at most");
+        // The value is longer than a simulated log, so a slow member would get each attempt as a
+        // checkpoint, which gives it no outcome.
+        let fastest = ids.into_iter().min_by_key(|id| self.machine(*id).sync_time).unwrap_or(via);
+        self.must_do(fastest, &put(KEY, vec![b'v'; VALUE_BYTES as usize]));
         let are_all = self.faults.rng.one_in(2);
         for id in self.ids().iter().filter(|id| are_all || **id == via) {
             let free_bytes = self.faults.rng.between(4, 16) * VALUE_BYTES;
