@@ -50,18 +50,21 @@ async fn health(session: &Session, endpoints: &[String]) -> Result<(), Failure> 
         let (client, endpoint) = (session.client_of(endpoint)?, endpoint.clone());
         tasks.push(tokio::spawn(async move {
             let start = Instant::now();
-            let error = check_health(&client, start).await;
-            Health { endpoint, took: go_values::format_duration(error.1), error: error.0 }
+            let (error, took, cluster) = check_health(&client, start).await;
+            let id = cluster.map(|id| (id, endpoint.clone()));
+            (Health { endpoint, took: go_values::format_duration(took), error }, id)
         }));
     }
-    let mut list = Vec::new();
+    let (mut list, mut ids) = (Vec::new(), Vec::new());
     for task in tasks {
-        list.push(task.await.map_err(|error| Failure::error(error.to_string()))?);
+        let (health, id) = task.await.map_err(|error| Failure::error(error.to_string()))?;
+        list.push(health);
+        ids.extend(id);
     }
     session.print(Answer::Health(&list).render(session.style())?)?;
     let unhealthy: Vec<&Health> = list.iter().filter(|health| !health.error.is_empty()).collect();
     if unhealthy.is_empty() {
-        return crate::observers::require_one_cluster(session, endpoints).await;
+        return crate::observers::require_same_ids(ids.into_iter());
     }
     if session.format == Format::Simple {
         for health in unhealthy {
@@ -74,43 +77,48 @@ async fn health(session: &Session, endpoints: &[String]) -> Result<(), Failure> 
     Err(Failure::error("unhealthy cluster"))
 }
 
-/// Checks the only endpoint of `client`; returns the problem, empty if there is none, and the time
-/// that a read took.
-async fn check_health(client: &Client, start: Instant) -> (String, std::time::Duration) {
+/// Checks the only endpoint of `client`; returns the problem, empty if there is none, the time
+/// that a read took, and the id of the cluster that served it. For a relay, that is its source.
+async fn check_health(
+    client: &Client,
+    start: Instant,
+) -> (String, std::time::Duration, Option<u64>) {
     // The member's own verdict comes first, because a read involves no disk, and names no cause.
     match report_of(client, false).await {
         Ok(Some(report)) => {
             let own = report.members.iter().find(|member| member.id == report.member_id);
             if let Some(own) = own.filter(|own| !own.ailment.is_empty()) {
-                return (own.cause.clone(), start.elapsed());
+                return (own.cause.clone(), start.elapsed(), None);
             }
         }
         Err(error @ (Error::Unreachable { .. } | Error::Unavailable { .. })) => {
-            return (error.to_string(), start.elapsed());
+            return (error.to_string(), start.elapsed(), None);
         }
         _ => {}
     }
     // A read of any key takes a round through the cluster.
     let answer = client.get("health").await;
     let took = start.elapsed();
-    match answer {
+    let cluster = answer.as_ref().ok().and_then(|it| it.header).map(|it| it.cluster_id);
+    let problem = match answer {
         // Who is denied permission was answered by a cluster that works.
-        Err(error) if error.code() != Code::PermissionDenied => (error.to_string(), took),
+        Err(error) if error.code() != Code::PermissionDenied => error.to_string(),
         _ => match client.alarms().await {
-            Ok(alarms) if alarms.is_empty() => (String::new(), took),
+            Ok(alarms) if alarms.is_empty() => String::new(),
             Ok(alarms) => {
                 let names = alarms.iter().map(|member| match member.alarm() {
                     AlarmType::Nospace => "NOSPACE ",
                     AlarmType::Corrupt => "CORRUPT ",
                     AlarmType::None => "UNKNOWN ",
                 });
-                (format!("Active Alarm(s): {}", names.collect::<String>()), took)
+                format!("Active Alarm(s): {}", names.collect::<String>())
             }
             // A server that knows no alarms has none.
-            Err(error) if error.code() == Code::Unimplemented => (String::new(), took),
-            Err(_) => ("Unable to fetch the alarm list".into(), took),
+            Err(error) if error.code() == Code::Unimplemented => String::new(),
+            Err(_) => "Unable to fetch the alarm list".into(),
         },
-    }
+    };
+    (problem, took, cluster)
 }
 
 /// Asks each endpoint by itself, and reports those that fail. Returns the answers and the last error.

@@ -75,7 +75,12 @@ pub(crate) async fn require_one_cluster(
             Some((list.header?.cluster_id, endpoint))
         });
     }
-    let clusters = BTreeMap::from_iter(calls.join_all().await.into_iter().flatten());
+    require_same_ids(calls.join_all().await.into_iter().flatten())
+}
+
+/// Fails if these endpoints have different cluster ids.
+pub(crate) fn require_same_ids(ids: impl Iterator<Item = (u64, String)>) -> Result<(), Failure> {
+    let clusters = BTreeMap::from_iter(ids);
     if clusters.len() <= 1 {
         return Ok(());
     }

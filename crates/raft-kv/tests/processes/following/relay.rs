@@ -223,6 +223,20 @@ async fn relay_to(source: &Cluster, flags: &[&str]) -> Cluster {
 }
 
 #[test]
+fn relay_and_its_source_are_healthy_endpoints_of_one_cluster() {
+    block_on(async {
+        let source = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let own = relay_to(&source, &[]).await;
+        let both = [source.endpoints(), own.endpoints()].concat().join(",");
+        let words = format!("--endpoints={both} endpoint health");
+        until("both pass", async || {
+            crate::support::command::run(&[], &words).await.status.success()
+        })
+        .await;
+    });
+}
+
+#[test]
 fn member_list_has_the_sources_url_only_after_the_relay_has_given_it_back() {
     block_on(async {
         let source = Cluster::start(Kind::RaftKv, 1, &[]).await;
