@@ -66,6 +66,8 @@ pub async fn serve(
     for_each_until_stop(accepted, stop.clone(), |(socket, security, budget, permit)| {
         if let Ok(socket) = socket.attach() {
             let (service, stop) = (Arc::clone(&service), stop.clone());
+            let handshakes = security.tls.as_ref().map(|it| it.thread.clone());
+            tokio::spawn(Arc::clone(&budget.account).count_first_turns(handshakes));
             tokio::spawn(async move {
                 let protocols = security.protocols;
                 let served = async {
@@ -150,6 +152,7 @@ async fn connection(
     {
         return debug!(%client, "closing a connection beyond the share of its certificate");
     }
+    budget.account.set_before_call(true);
     // Not every socket and system has this option.
     let _ = crate::base::os::tcp::limit_unsent_bytes(&socket, CLIENT_UNSENT_BYTES_MAX);
     let mut socket =

@@ -203,9 +203,11 @@ pub const TCP_KEEPALIVE_RETRIES: u32 = 3;
 pub const CONNECTION_BYTES: usize = 40 << 10;
 /// Bytes of each budget for requests and responses that a connection may always have.
 pub const SHARE_BYTES_MIN: usize = 8 << 10;
-/// Bytes of a budget that a user may have although memory is short, up to [`BUDGET_KEPT_PART`] of it:
-/// a few stream windows.
-pub const USER_BYTES_MIN: usize = 4 * STREAM_WINDOW_BYTES as usize;
+/// Bytes of a budget that a user may have although memory is short: a request of the largest default
+/// size, with the stream window that follows it.
+pub const USER_BYTES_MIN: usize = 2 << 20;
+/// The most of a small budget that this takes, as a divisor.
+pub const USER_PART: usize = 8;
 /// The part of the memory limit that the budgets leave free, as a divisor. It covers the growth of
 /// the process between two measurements, and the minimum shares.
 pub const MEMORY_MARGIN_PART: u64 = 16;
@@ -228,11 +230,14 @@ pub const RESERVED_CALLS_PART: usize = 4;
 pub const SHARE_PAUSES: RangeInclusive<Duration> =
     Duration::from_millis(1)..=Duration::from_millis(50);
 /// The time for which a new connection without a user is not closed for another. Within these bounds
-/// it is [`NEWCOMER_TURN`] for each such connection, because many handshakes at once take longer.
+/// it is [`NEWCOMER_INTERVAL`] for each such connection, because many handshakes at once take longer.
 pub const NEWCOMER_TIMES: RangeInclusive<Duration> =
     Duration::from_millis(250)..=Duration::from_secs(2);
 /// So short that connections which never log in leave the listener's queue at 200 a second.
-pub const NEWCOMER_TURN: Duration = Duration::from_millis(5);
+pub const NEWCOMER_INTERVAL: Duration = Duration::from_millis(5);
+/// The turns that each of its threads must have had too. A handshake and a login take about ten, and
+/// other clients' calls can make each of them long.
+pub const NEWCOMER_THREAD_TURNS: usize = 32;
 /// The connections without a user below which an idle one of the largest user is closed first.
 pub const ANONYMOUS_KEPT: usize = 8;
 /// Interval at which calls of one connection are ended to make room for others.

@@ -1,8 +1,8 @@
 //! Keeps the budgets in step with the memory that the member has, and with its limit.
 
 use crate::base::limits::{
-    FREED_MEMORY_BYTES, MEMORY_BASE_BYTES, MEMORY_MARGIN_MIN, MEMORY_MARGIN_PART, RESIZE_INTERVAL,
-    SPACE_INTERVAL,
+    CONNECTION_BYTES, FREED_MEMORY_BYTES, MEMORY_BASE_BYTES, MEMORY_MARGIN_MIN, MEMORY_MARGIN_PART,
+    RESIZE_INTERVAL, SPACE_INTERVAL,
 };
 use crate::base::os::{freed_memory, memory, process_stats};
 use crate::node::shared::Shared;
@@ -44,9 +44,10 @@ fn free_memory(member: &Shared) -> isize {
         MEMORY_BASE_BYTES + view.memory() * 3 / 2 + unwritten + cached + budgets
     };
     let resident = process_stats::resident_bytes().unwrap_or_else(estimate);
+    let expected = member.resources.shares.connections_before_a_call() * CONNECTION_BYTES;
     let margin = (limit / MEMORY_MARGIN_PART).max(MEMORY_MARGIN_MIN.min(limit / 5));
     let signed = |bytes: u64| isize::try_from(bytes).unwrap_or(isize::MAX);
-    signed(limit - margin) - signed(resident)
+    signed(limit - margin) - signed(resident + expected as u64)
 }
 
 fn follow_limit(member: &Shared, inbox: &NodeInbox) {

@@ -2,8 +2,9 @@
 
 use crate::base::fair_queue::Holder;
 use crate::base::limits::{
-    BUDGET_KEPT_PART, CONNECTION_BYTES, NEWCOMER_TIMES, NEWCOMER_TURN, RESERVED_CALLS_PART,
-    REVOCATION_INTERVAL, REVOKED_PART, SHARE_BYTES_MIN, USER_BYTES_MIN,
+    CONNECTION_BYTES, NEWCOMER_INTERVAL, NEWCOMER_THREAD_TURNS, NEWCOMER_TIMES,
+    RESERVED_CALLS_PART, REVOCATION_INTERVAL, REVOKED_PART, SHARE_BYTES_MIN, USER_BYTES_MIN,
+    USER_PART,
 };
 use crate::net::connections::shares::{Amounts, Resource, Shares};
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
 
 /// The part of the reserves that a call may use.
@@ -51,6 +53,10 @@ pub struct Account {
     pub(super) id: u64,
     client: Option<SocketAddr>,
     opened: Instant,
+    /// Whether its threads have had the turns that a login takes.
+    has_had_turns: AtomicBool,
+    /// Whether it counts among [`Shares::connections_before_a_call`].
+    is_before_call: AtomicBool,
     /// Changed under the lock of `state`, so that the user's sums stay right.
     held: Amounts,
     /// Taken for a few instructions.
@@ -75,12 +81,23 @@ impl Account {
     pub fn open(shares: &Arc<Shares>, client: Option<SocketAddr>) -> Arc<Account> {
         let user = find_user(shares, b"");
         let state = State { user, revocable: BTreeMap::new(), next_call: 0, revoked_at: None };
-        let (held, turn, closing) = Default::default();
+        let (held, turn, closing, has_had_turns, is_before_call) = Default::default();
         let mut holders = shares.holders();
         holders.next_id += 1;
         let (shares, id, state) = (Arc::clone(shares), holders.next_id, Mutex::new(state));
         let opened = Instant::now();
-        let account = Arc::new(Account { shares, id, client, opened, held, state, turn, closing });
+        let account = Arc::new(Account {
+            shares,
+            id,
+            client,
+            opened,
+            has_had_turns,
+            is_before_call,
+            held,
+            state,
+            turn,
+            closing,
+        });
         holders.accounts.insert(id, Arc::downgrade(&account));
         account
     }
@@ -90,6 +107,17 @@ impl Account {
     #[inline]
     pub fn identify(&self, name: &[u8]) -> bool {
         self.state().user.name == name || self.admit_user(name)
+    }
+
+    /// Notes that the connection is established and has made no call, or that this has ended.
+    #[inline]
+    pub fn set_before_call(&self, is_before: bool) {
+        if self.is_before_call.load(Relaxed) != is_before
+            && self.is_before_call.swap(is_before, Relaxed) != is_before
+        {
+            let count = &self.shares.before_a_call;
+            _ = if is_before { count.fetch_add(1, Relaxed) } else { count.fetch_sub(1, Relaxed) };
+        }
     }
 
     /// Notes whether the connection's user has a rate.
@@ -131,12 +159,30 @@ impl Account {
     /// Returns whether the connection has had no time yet to name its user.
     pub(super) fn is_newcomer(&self) -> bool {
         let is_anonymous = self.state().user.name.is_empty();
-        is_anonymous && self.opened.elapsed() < self.newcomer_time()
+        is_anonymous
+            && (self.opened.elapsed() < self.newcomer_time() || !self.has_had_turns.load(Relaxed))
+    }
+
+    /// Waits for the turns that a newcomer gets on the thread of TLS handshakes, if it needs one, and
+    /// then on this one. Nothing is closed while the budget is ample, so then it needs none.
+    pub async fn count_first_turns(self: Arc<Self>, handshakes: Option<Handle>) {
+        let turns = async || {
+            for _ in 0..NEWCOMER_THREAD_TURNS {
+                tokio::task::yield_now().await;
+            }
+        };
+        if !self.shares.level(Resource::Connections).is_ample_for(0) {
+            if let Some(thread) = handshakes {
+                let _ = thread.spawn(async move { turns().await }).await;
+            }
+            turns().await;
+        }
+        self.has_had_turns.store(true, Relaxed);
     }
 
     fn newcomer_time(&self) -> Duration {
         let connections = self.holdings(Resource::Connections).0 / CONNECTION_BYTES;
-        let time = NEWCOMER_TURN.saturating_mul(connections.try_into().unwrap_or(u32::MAX));
+        let time = NEWCOMER_INTERVAL.saturating_mul(connections.try_into().unwrap_or(u32::MAX));
         time.clamp(*NEWCOMER_TIMES.start(), *NEWCOMER_TIMES.end())
     }
 
@@ -179,28 +225,16 @@ impl Account {
     /// Returns whether the connection may take so many more bytes. More than half of the budget
     /// count as half, so that any item fits some time.
     pub fn fits(&self, resource: Resource, bytes: usize, priority: Priority) -> bool {
-        use Resource::{
-            Events, LargeRequests, LastingCalls, Requests, Responses, Results, Watchers,
-        };
+        use Resource::{Events, LargeRequests, Requests, Responses, Results};
         let has_minimum = matches!(resource, Requests | Responses | Events | Results);
         if has_minimum && self.held(resource).saturating_add(bytes) <= SHARE_BYTES_MIN {
             return true;
         }
         let level = self.shares.level(resource);
-        if level.is_ample_for(bytes) {
+        if level.is_ample_for(bytes) || self.is_within_user_minimum(resource, bytes) {
             return true;
         }
-        let (user, own) = self.holdings(resource);
-        // A shortage can shrink a budget to the holding of another user. A call can wait for the other
-        // budgets, but these would refuse it, or have to end hundreds of that user's calls first.
-        let max = self.shares.max(resource);
-        if matches!(resource, Requests | LastingCalls | Watchers)
-            && user.saturating_add(bytes) <= USER_BYTES_MIN.min(max / BUDGET_KEPT_PART)
-            && level.used + bytes <= max
-        {
-            return true;
-        }
-        let bytes = bytes.min(level.size() / 2);
+        let (bytes, (user, own)) = (bytes.min(level.size() / 2), self.holdings(resource));
         // A rate empties a backlog slowly, so its user leaves as much free as it holds.
         let is_backlog = matches!(resource, Requests | LargeRequests)
             && self.state().user.has_rate.load(Relaxed);
@@ -212,6 +246,15 @@ impl Account {
             self.shares.note_contention(resource);
         }
         fits
+    }
+
+    /// Returns whether the user may have so many more bytes in spite of a shortage. That can shrink a
+    /// budget to the holding of another user, whose calls may not release it for long.
+    pub fn is_within_user_minimum(&self, resource: Resource, bytes: usize) -> bool {
+        let (max, (user, _)) = (self.shares.max(resource), self.holdings(resource));
+        resource != Resource::Connections
+            && user.saturating_add(bytes) <= USER_BYTES_MIN.min(max / USER_PART)
+            && self.shares.level(resource).used + bytes <= max
     }
 
     /// Returns whether so many more bytes fit, and no smaller user waits for the same budget. That one's
@@ -315,6 +358,7 @@ impl Account {
 
 impl Drop for Account {
     fn drop(&mut self) {
+        self.set_before_call(false);
         self.shares.holders().accounts.remove(&self.id);
         forget_if_last(&self.shares, &self.state().user);
     }
@@ -444,7 +488,7 @@ mod tests {
 
     #[test]
     fn small_user_fits_when_a_budget_has_shrunk_to_the_holding_of_another() {
-        for resource in [Resource::Requests, Resource::LastingCalls, Resource::Watchers] {
+        for resource in Resource::ALL.into_iter().filter(|it| *it != Resource::Connections) {
             let [large, small] = accounts(["a", "b"]);
             large.shares.set_free_memory(-1);
             large.change(resource, 0, 5 * MIB);

@@ -100,6 +100,7 @@ impl Level {
 pub struct Shares {
     pub(super) used: Amounts,
     max: Amounts,
+    pub(super) before_a_call: AtomicUsize,
     /// The sum of all uses at which the member's memory is exhausted.
     used_max: AtomicUsize,
     /// The uses when memory was last found free, or their lowest values since.
@@ -125,6 +126,7 @@ impl Shares {
         let shares = Shares {
             used,
             max,
+            before_a_call: AtomicUsize::new(0),
             used_max: usize::MAX.into(),
             used_before_shortage,
             contention,
@@ -170,6 +172,12 @@ impl Shares {
     /// Returns the bytes that all budgets use.
     pub fn all_used(&self) -> usize {
         self.used.iter().map(|used| used.load(Relaxed)).sum()
+    }
+
+    /// Returns the number of established connections that have made no call. Most of their memory is
+    /// not resident yet.
+    pub fn connections_before_a_call(&self) -> usize {
+        self.before_a_call.load(Relaxed)
     }
 
     /// Returns how often a budget has delayed or refused a client.

@@ -45,7 +45,7 @@ pub enum Protocols {
 #[derive(Debug)]
 pub struct Credentials {
     files: Arc<Reloadable<TlsSettings>>,
-    thread: Handle,
+    pub thread: Handle,
     /// The peers whose certificates name the addresses from which they dial.
     sources: LastAnswers<()>,
     /// Ends the thread when it is dropped.

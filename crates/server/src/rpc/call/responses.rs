@@ -231,9 +231,11 @@ impl Responses {
 
     /// Returns the size of a piece that the budgets allow that response now.
     pub fn result_piece_bytes(&self) -> usize {
-        let is_ample =
-            self.budget.is_ample_for(Resource::Results, PIECES_HELD * ANSWER_PIECE_BYTES);
-        if is_ample { self.budget.piece_bytes(self.resource()) } else { SMALL_PIECE_BYTES }
+        // Long responses take turns piece by piece, so small pieces would starve a small user's.
+        let bytes = PIECES_HELD * ANSWER_PIECE_BYTES;
+        let fits = self.budget.is_ample_for(Resource::Results, bytes)
+            || self.budget.account.is_within_user_minimum(Resource::Results, bytes);
+        if fits { self.budget.piece_bytes(self.resource()) } else { SMALL_PIECE_BYTES }
     }
 
     /// Corrects the memory of that response, once its keys are found.
