@@ -15,6 +15,8 @@ use wire::log::TimeRecord;
 pub(super) struct TimeRecords {
     /// The last applied or proposed entry that needs no further record from this member.
     covered: Position,
+    /// This member's records after that entry.
+    proposed: VecDeque<Position>,
     /// Seconds that have begun, and whose last entry is not applied.
     begun: VecDeque<Begun>,
     /// Whether [`TimeRecords::READ`] is in flight.
@@ -37,6 +39,18 @@ struct Begun {
 impl TimeRecords {
     /// The id of the read that shows how far the followers' disks have come.
     pub(super) const READ: ReadId = ReadId(u64::MAX);
+
+    /// Covers the entries up to this one, and the records that follow it directly. A record does not
+    /// call for another one, or an idle cluster would write forever.
+    fn cover(&mut self, at: Position) {
+        self.covered = self.covered.max(at);
+        while let Some(record) = self
+            .proposed
+            .pop_front_if(|it| *it <= Position::new(self.covered.term, self.covered.index.next()))
+        {
+            self.covered = self.covered.max(record);
+        }
+    }
 
     pub(super) fn on_read_lost(&mut self) {
         self.is_reading = false;
@@ -63,12 +77,14 @@ impl Replica {
     /// Notes that a second has just begun, if this member leads and anything was written since its last
     /// record. The state of that second includes every write that a follower may have acknowledged.
     pub(super) fn record_time(&mut self, second: u64) {
-        let (context, records) = (&mut self.context, &mut self.time_records);
+        let (context, records) = (&self.context, &mut self.time_records);
         let at = Position::new(context.state.applied().term, context.node.read_index());
         // The other members check their archive once they know of the first upload.
         let has_begun_backup =
             self.archiving.archived > Index(0) && context.state.cluster().archived == Index(0);
-        if at <= records.begun.back().map_or(records.covered, |it| it.at) && !has_begun_backup
+        // The read may still lower the entries of the seconds before it.
+        let last = records.begun.back().filter(|_| !records.is_reading);
+        if at <= last.map_or(records.covered, |it| it.at.max(records.covered)) && !has_begun_backup
             || !context.leads(at.term)
             || context.state.feature_level() < FeatureLevel::TIMES
             || self.space.disk.level() == DiskLevel::Exhausted
@@ -77,11 +93,20 @@ impl Replica {
         }
         let second = self.health.agreed_second(second);
         records.begun.push_back(Begun { second, at, is_before_read: false });
-        if at.index > context.status().commit && !records.is_reading {
+        self.request_time_bound();
+        self.complete_time_records();
+    }
+
+    /// Begins a read if the last second has had none, and its entry may never be committed.
+    fn request_time_bound(&mut self) {
+        let (context, records) = (&mut self.context, &mut self.time_records);
+        let is_open = |it: &Begun| {
+            !it.is_before_read && it.at.index > context.status().commit && context.leads(it.at.term)
+        };
+        if !records.is_reading && records.begun.back().is_some_and(is_open) {
             records.is_reading = context.node.read(TimeRecords::READ).is_ok();
             records.begun.iter_mut().for_each(|it| it.is_before_read = true);
         }
-        self.complete_time_records();
     }
 
     /// Takes the index of the read. No member had applied a later entry when the seconds before it
@@ -98,6 +123,7 @@ impl Replica {
             covered = covered.max(it.at);
             is_new
         });
+        self.request_time_bound();
         self.complete_time_records();
     }
 
@@ -107,7 +133,8 @@ impl Replica {
         while let Some(Begun { second, at, .. }) =
             records.begun.pop_front_if(|it| it.at <= state.applied())
         {
-            records.covered = records.covered.max(at);
+            while records.begun.pop_front_if(|it| it.at == at).is_some() {}
+            records.cover(at);
             let (revision, archived) = (state.revision().0, self.archiving.archived.0);
             let record = TimeRecord { second, revision, index: at.index.0, archived };
             records.due.extend((at == state.applied()).then_some((at.term, record)));
@@ -122,10 +149,8 @@ impl Replica {
                 let entry = Proposal::new(RequestKind::TimeRecord, record);
                 let entries = vec![entry.encode(context.proposals.next_origin())];
                 let Ok(at) = context.node.propose(entries) else { return };
-                // A record does not call for another one, or an idle cluster would write forever.
-                if at.index == records.covered.index.next() && records.begun.is_empty() {
-                    records.covered = at;
-                }
+                records.proposed.push_back(at);
+                records.cover(records.covered);
             }
             records.due.pop_front();
         }

@@ -193,6 +193,27 @@ fn second_begins_without_a_write_that_no_follower_has_written() {
 }
 
 #[test]
+fn second_during_the_read_of_an_earlier_one_has_a_write_that_was_acknowledged_between_them() {
+    let (mut cluster, leader) = connected();
+    cluster.frozen = cluster.alive().into_iter().filter(|id| *id != leader).collect();
+    cluster.put(leader, "k", "v");
+    cluster.settle();
+    cluster.round(leader, vec![Input::Second(SECOND)]);
+    for heartbeat in cluster.take(|it| it.from == leader) {
+        cluster.deliver(heartbeat);
+    }
+    let late_replies = cluster.take(|it| it.to == leader);
+    cluster.loses = is_appended;
+    cluster.frozen.clear();
+    cluster.settle();
+    let written = cluster.get(cluster.follower(), "k").unwrap().mod_revision;
+    cluster.round(leader, vec![Input::Second(SECOND + 1)]);
+    late_replies.into_iter().for_each(|reply| cluster.deliver(reply));
+    let_the_leader_know(&mut cluster);
+    assert_eq!(revisions_at(&cluster, leader, SECOND + 1), [written]);
+}
+
+#[test]
 fn reads_are_served_while_one_follower_is_silent_and_the_other_cannot_write() {
     let (mut cluster, leader) = connected();
     let silent = cluster.follower();
