@@ -5,7 +5,7 @@ use crate::api;
 use crate::api::http::{http1, pages, serve_stream};
 use crate::base::limits::{
     CLIENT_HANDSHAKE_TIMEOUT, CLIENT_HELD_BYTES_MAX, CLIENT_UNSENT_BYTES_MAX, CONNECTION_BYTES,
-    DISTRUST_GRACE, PEER_URLS_BYTES_MAX, REQUEST_SLACK_BYTES,
+    DISTRUST_GRACE, FIRST_CALL_TIME, PEER_URLS_BYTES_MAX, REQUEST_SLACK_BYTES,
 };
 use crate::base::os::open_files::ConnectionPermit;
 use crate::net::connections::accept::LimitedListener;
@@ -79,7 +79,13 @@ pub async fn serve(
                         () = cutoff => {}
                     }
                 };
+                let idle = async {
+                    tokio::time::sleep(FIRST_CALL_TIME).await;
+                    budget.account.set_before_call(false);
+                    std::future::pending().await
+                };
                 tokio::select! {
+                    () = idle => {}
                     () = budget.account.revocation(Resource::Connections, Priority::Normal) => {}
                     () = served => {}
                 }

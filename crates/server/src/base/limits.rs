@@ -238,6 +238,8 @@ pub const NEWCOMER_INTERVAL: Duration = Duration::from_millis(5);
 /// The turns that each of its threads must have had too. A handshake and a login take about ten, and
 /// other clients' calls can make each of them long.
 pub const NEWCOMER_THREAD_TURNS: usize = 32;
+/// The time for which memory is kept free for the first call of a connection. A probe makes none.
+pub const FIRST_CALL_TIME: Duration = Duration::from_secs(5);
 /// The connections without a user below which an idle one of the largest user is closed first.
 pub const ANONYMOUS_KEPT: usize = 8;
 /// Interval at which calls of one connection are ended to make room for others.
