@@ -229,12 +229,9 @@ pub const RESERVED_CALLS_PART: usize = 4;
 /// The first and the longest pause before a call asks a budget again.
 pub const SHARE_PAUSES: RangeInclusive<Duration> =
     Duration::from_millis(1)..=Duration::from_millis(50);
-/// The time for which a new connection without a user is not closed for another. Within these bounds
-/// it is [`NEWCOMER_INTERVAL`] for each such connection, because many handshakes at once take longer.
-pub const NEWCOMER_TIMES: RangeInclusive<Duration> =
-    Duration::from_millis(250)..=Duration::from_secs(2);
-/// So short that connections which never log in leave the listener's queue at 200 a second.
-pub const NEWCOMER_INTERVAL: Duration = Duration::from_millis(5);
+/// The time for which a new connection without a user is not closed for another: enough for a handshake and
+/// a login nearby, and so short that connections which never log in cannot hold up the queue for long.
+pub const NEWCOMER_TIME: Duration = Duration::from_millis(250);
 /// The turns that each of its threads must have had too. A handshake and a login take about ten, and
 /// other clients' calls can make each of them long.
 pub const NEWCOMER_THREAD_TURNS: usize = 32;

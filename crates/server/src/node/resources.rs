@@ -45,7 +45,7 @@ fn free_memory(member: &Shared) -> isize {
     };
     let resident = process_stats::resident_bytes().unwrap_or_else(estimate);
     let expected = member.resources.shares.connections_before_a_call() * CONNECTION_BYTES;
-    let margin = (limit / MEMORY_MARGIN_PART).max(MEMORY_MARGIN_MIN.min(limit / 5));
+    let margin = MEMORY_MARGIN_MIN.clamp(limit / MEMORY_MARGIN_PART, limit / 5);
     let signed = |bytes: u64| isize::try_from(bytes).unwrap_or(isize::MAX);
     signed(limit - margin) - signed(resident + expected as u64)
 }

@@ -2,9 +2,8 @@
 
 use crate::base::fair_queue::Holder;
 use crate::base::limits::{
-    CONNECTION_BYTES, NEWCOMER_INTERVAL, NEWCOMER_THREAD_TURNS, NEWCOMER_TIMES,
-    RESERVED_CALLS_PART, REVOCATION_INTERVAL, REVOKED_PART, SHARE_BYTES_MIN, USER_BYTES_MIN,
-    USER_PART,
+    NEWCOMER_THREAD_TURNS, NEWCOMER_TIME, RESERVED_CALLS_PART, REVOCATION_INTERVAL, REVOKED_PART,
+    SHARE_BYTES_MIN, USER_BYTES_MIN, USER_PART,
 };
 use crate::net::connections::shares::{Amounts, Resource, Shares};
 use bytes::Bytes;
@@ -13,7 +12,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
 
@@ -159,8 +158,7 @@ impl Account {
     /// Returns whether the connection has had no time yet to name its user.
     pub(super) fn is_newcomer(&self) -> bool {
         let is_anonymous = self.state().user.name.is_empty();
-        is_anonymous
-            && (self.opened.elapsed() < self.newcomer_time() || !self.has_had_turns.load(Relaxed))
+        is_anonymous && (self.opened.elapsed() < NEWCOMER_TIME || !self.has_had_turns.load(Relaxed))
     }
 
     /// Waits for the turns that a newcomer gets on the thread of TLS handshakes, if it needs one, and
@@ -178,12 +176,6 @@ impl Account {
             turns().await;
         }
         self.has_had_turns.store(true, Relaxed);
-    }
-
-    fn newcomer_time(&self) -> Duration {
-        let connections = self.holdings(Resource::Connections).0 / CONNECTION_BYTES;
-        let time = NEWCOMER_INTERVAL.saturating_mul(connections.try_into().unwrap_or(u32::MAX));
-        time.clamp(*NEWCOMER_TIMES.start(), *NEWCOMER_TIMES.end())
     }
 
     /// Returns the bytes that the connection holds.
@@ -496,17 +488,6 @@ mod tests {
             fill([&large, &small], resource);
             assert_eq!([large, small].map(|it| it.held(resource)), [5 * MIB, USER_BYTES_MIN]);
         }
-    }
-
-    #[test]
-    fn newcomer_among_many_is_spared_for_longer() {
-        let [few, many] = [1, 1000].map(|connections| {
-            let [account] = accounts([""]);
-            account.change(Resource::Connections, 0, connections * CONNECTION_BYTES);
-            account
-        });
-        let times = [few, many].map(|account| account.newcomer_time());
-        assert_eq!(times, [*NEWCOMER_TIMES.start(), *NEWCOMER_TIMES.end()]);
     }
 
     #[test]
