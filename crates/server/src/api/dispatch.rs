@@ -177,14 +177,13 @@ async fn connection(
     if is_http2 && !is_to_be_answered(&service, &mut socket, stop.clone()).await {
         return;
     }
-    let limits = connection_limits(&service);
+    let (limits, is_distrusted) = (connection_limits(&service), AtomicBool::new(false));
     let server = Arc::new(grpc::Server {
         route: api::route,
         message_bytes_max: service.config.request_bytes_max + REQUEST_SLACK_BYTES,
         budget,
         service,
     });
-    let is_distrusted = AtomicBool::new(false);
     let stop = async {
         tokio::select! {
             _ = stop.wait_for(|stop| *stop) => {}
