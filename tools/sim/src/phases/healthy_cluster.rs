@@ -123,9 +123,10 @@ impl Cluster {
         let is_protected = settings.pre_vote && settings.check_quorum;
         // Where an election timeout is short, so is the time in which it matters.
         let may_tell = is_protected && settings.election_ticks >= 20 && self.scenario.size > 2;
-        // A longer silence replaces the leader by itself.
-        let may_tell =
-            may_tell && settings.silence_ticks_min() > Some(settings.heartbeat_ticks + 6);
+        // A longer silence replaces the leader by itself, and a faster clock makes it look longer.
+        let may_tell = may_tell
+            && settings.silence_ticks_min() > Some(settings.heartbeat_ticks + 6)
+            && !self.clocks_differ(120);
         let Some((leader, term, _)) = self.leadership().filter(|_| may_tell) else { return };
         let mut others = self.ids();
         others.retain(|id| *id != leader);
