@@ -50,6 +50,8 @@ pub(crate) struct Core {
     applying_from_disk: bool,
     /// The term in which the election timeout last doubled, and the number of doublings.
     back_off: (Term, u32),
+    /// The last term in which this member has yielded to another candidate.
+    yielded_in: Option<Term>,
     /// See [`crate::Node::use_fast_paths`].
     pub(crate) has_fast_paths: bool,
     pub(crate) silence: Silence,
@@ -84,6 +86,7 @@ impl Core {
             is_apply_paused: false,
             applying_from_disk: false,
             back_off: (Term(0), 0),
+            yielded_in: None,
             has_fast_paths: false,
             silence: Silence::default(),
             dropped: 0,
@@ -247,9 +250,25 @@ impl Core {
         }
     }
 
-    /// Returns an election timeout after those doublings.
+    /// Lets another candidate of this term begin the next one, if its log is longer, or equal and its id
+    /// is lower. Without pre-votes, nobody sees a campaign before its vote is on disk, so chance alone
+    /// may split many votes in a row (see scripts/election_split_vote_yields_to_lower_id).
+    pub(crate) fn yield_to(&mut self, rival: NodeId, last: Position) {
+        let HardState { term, vote } = self.hard_state;
+        let comes_first = (last, self.config.id) > (self.log.last(), rival);
+        if comes_first && vote == Some(self.config.id) && !self.config.pre_vote {
+            self.yielded_in = Some(term);
+        }
+    }
+
+    /// Returns an election timeout after those doublings. That of a member which yields exceeds its
+    /// rival's by at least the shortest one.
     pub(crate) fn backed_off(&self, ticks: u32) -> u32 {
-        ticks.saturating_mul(1 << self.doublings())
+        let term = self.hard_state.term;
+        let yields = self.yielded_in == Some(term)
+            && self.known_leader.is_none_or(|(led_term, _)| led_term < term);
+        let delay = if yields { self.config.election_ticks.saturating_mul(2) } else { 0 };
+        ticks.saturating_add(delay).saturating_mul(1 << self.doublings())
     }
 
     fn doublings(&self) -> u32 {
@@ -537,6 +556,7 @@ impl Hash for Core {
             is_apply_paused,
             applying_from_disk,
             back_off: _,
+            yielded_in: _,
             has_fast_paths: _,
             silence: _,
             rng: _,

@@ -212,6 +212,7 @@ impl Role {
         let again = core.hard_state.vote == Some(from);
         let free = core.hard_state.vote.is_none() && leader.is_none();
         if !(again || free) || !core.is_up_to_date(last, is_in_every_quorum) {
+            core.yield_to(from, last);
             core.send(from, Body::VoteReply { granted: false, last, candidate });
             return Transition::Stay;
         }

@@ -272,7 +272,8 @@ fn heal_and_make_progress(cluster: &mut Cluster) {
         }
     }
     let mut proposed = None;
-    for round in 0..400 {
+    // After the faults an election timeout may have doubled five times, to 640 ticks.
+    for round in 0..400 + 640 {
         cluster.trace.clear();
         send_checkpoints(cluster);
         for id in cluster.ids() {
