@@ -29,6 +29,10 @@ impl Cluster {
             return;
         }
         let is_cut = self.network.is_cut((id, peer)) || self.network.is_cut((peer, id));
+        if is_cut {
+            // Without a stream no message is sent, so none is noted as lost.
+            self.disturb_until(self.events.now());
+        }
         let mut accepts = |one, other| {
             self.has_node(other)
                 && self.accepts_member(one, other)
