@@ -1,6 +1,6 @@
 //! Uploads committed entries at each interval, and watches the end of the history.
 
-use super::member::{Member, confirm_leadership, own_file, usable_checkpoint};
+use super::member::{Member, confirm_leadership, is_in_first_copy, own_file, usable_checkpoint};
 use super::status::Task;
 use super::tail::{self, Listed};
 use super::uploader::Uploader;
@@ -124,6 +124,7 @@ impl<M: Member> Uploader<'_, M> {
         let (last, mark) = end.ok_or_else(|| io::Error::other("the log lacks entries or marks"))?;
         let record = entries.iter().rev().find_map(time_record).unwrap_or_default();
         let (revision, until) = match last.0 == goal.index {
+            _ if is_in_first_copy(self.member) => (tail.revision, 0),
             true => (Revision(goal.revision), goal.second),
             false => (tail.revision.max(Revision(record.revision)), 0),
         };

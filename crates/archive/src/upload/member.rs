@@ -95,6 +95,11 @@ pub(super) fn discarded_at(member: &impl Member) -> Index {
     Index(member.state().cluster.following.discarded_at)
 }
 
+/// Returns whether the member's store holds a part of a standby's first copy, which no restore accepts.
+pub(super) fn is_in_first_copy(member: &impl Member) -> bool {
+    member.state().cluster.following.is_in_first_copy()
+}
+
 /// Waits until a quorum has confirmed that the member leads.
 pub(super) async fn confirm_leadership(member: &impl Member) {
     member.catch_up().await;
@@ -116,18 +121,22 @@ pub(super) fn own_file<T>(member: &impl Member, read: io::Result<T>) -> io::Resu
     }
 }
 
-/// Waits for a checkpoint at or after `oldest` whose later entries are still in the log, and
-/// requests one if there is none. Returns its index, revision and mark.
+/// Waits for a restorable checkpoint at or after `oldest` whose later entries are still in the log,
+/// and requests one if there is none. Returns its index, revision and mark.
 pub(super) async fn usable_checkpoint(
     member: &impl Member,
     oldest: Index,
 ) -> io::Result<(Index, Revision, Mark)> {
     let (files, mut polls) = (member.files(), 0);
     loop {
+        while is_in_first_copy(member) {
+            sleep(POLL).await;
+        }
         // A restored checkpoint has no mark, like that of a release without marks.
         if let Some(index) =
             files.newest_checkpoint()?.filter(|it| *it >= oldest && files.has_entries_after(*it))
             && let Some(manifest) = own_file(member, files.manifest(index))?
+            && !manifest.is_in_first_copy()
             && let Some(mark) = manifest.mark()
         {
             return Ok((index, manifest.revision(), mark));

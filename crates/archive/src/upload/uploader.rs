@@ -178,8 +178,8 @@ async fn begin_history(
     for other in earlier.filter(|_| history.key().is_none()).map(|name| archive.history(&name)) {
         check_key(&other, other.names().await?.pop(), None).await?;
     }
-    history.create_directory().await?;
     let (index, revision, _) = usable_checkpoint(member, discarded_at(member)).await?;
+    history.create_directory().await?;
     if archived > Index(0) || has_uploaded {
         history
             .put(

@@ -105,6 +105,12 @@ impl CheckpointManifest {
         Revision(self.decoded.store.as_ref().map_or(0, |store| store.revision))
     }
 
+    /// Returns whether a standby has taken the checkpoint during its first copy.
+    pub fn is_in_first_copy(&self) -> bool {
+        let partial = self.decoded.following.as_ref().and_then(|it| it.partial);
+        partial.is_some_and(|it| it.whole_revision == 0)
+    }
+
     /// Iterates over the addresses of the values that the checkpoint lacks.
     pub fn lost(&self) -> impl Iterator<Item = u64> {
         manifest::lost(&self.decoded)

@@ -56,6 +56,11 @@ impl Following {
         self.partial.is_some_and(|it| it.whole_revision == 0 || it.snapshot_compacted.is_some())
     }
 
+    /// Returns whether the store holds a part of its first copy, and thus no state of the source.
+    pub fn is_in_first_copy(&self) -> bool {
+        self.partial.is_some_and(|it| it.whole_revision == 0)
+    }
+
     /// Returns whether the cluster may begin to follow: it is new, and no client has changed it.
     pub fn is_unused(&self, view: &store::View, auth: &Auth) -> bool {
         (self.source, self.was_fenced) == (0, false)
