@@ -1,9 +1,9 @@
 //! The commands endpoint and defrag.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use proto::etcdserverpb::AlarmType;
-use raft_kv_client::{Client, Code, Error};
+use raft_kv_client::{Client, Code, Error, Txn};
 
 use crate::answer::{Answer, Format, Health};
 use crate::arguments::{Endpoint, Endpoints, HashKv};
@@ -49,10 +49,9 @@ async fn health(session: &Session, endpoints: &[String]) -> Result<(), Failure> 
     for endpoint in endpoints {
         let (client, endpoint) = (session.client_of(endpoint)?, endpoint.clone());
         tasks.push(tokio::spawn(async move {
-            let start = Instant::now();
-            let (error, took, cluster) = check_health(&client, start).await;
+            let Checked { problem, took, cluster } = check_health(&client).await;
             let id = cluster.map(|id| (id, endpoint.clone()));
-            (Health { endpoint, took: go_values::format_duration(took), error }, id)
+            (Health { endpoint, took: go_values::format_duration(took), error: problem }, id)
         }));
     }
     let (mut list, mut ids) = (Vec::new(), Vec::new());
@@ -77,48 +76,63 @@ async fn health(session: &Session, endpoints: &[String]) -> Result<(), Failure> 
     Err(Failure::error("unhealthy cluster"))
 }
 
-/// Checks the only endpoint of `client`; returns the problem, empty if there is none, the time
-/// that a read took, and the id of the cluster that served it. For a relay, that is its source.
-async fn check_health(
-    client: &Client,
-    start: Instant,
-) -> (String, std::time::Duration, Option<u64>) {
+/// The result of the check of one endpoint.
+struct Checked {
+    /// Empty if there is none.
+    problem: String,
+    /// The time until the response to a read.
+    took: Duration,
+    /// The id of the cluster that served the read. For a relay, that is its source.
+    cluster: Option<u64>,
+}
+
+/// Checks the only endpoint of `client`.
+async fn check_health(client: &Client) -> Checked {
+    let start = Instant::now();
+    let failed = |problem| Checked { problem, took: start.elapsed(), cluster: None };
     // The member's own verdict comes first, because a read involves no disk, and names no cause.
     match report_of(client, false).await {
         Ok(Some(report)) => {
             let own = report.members.iter().find(|member| member.id == report.member_id);
             if let Some(own) = own.filter(|own| !own.ailment.is_empty()) {
-                return (own.cause.clone(), start.elapsed(), None);
+                return failed(own.cause.clone());
             }
         }
         Err(error @ (Error::Unreachable { .. } | Error::Unavailable { .. })) => {
-            return (error.to_string(), start.elapsed(), None);
+            return failed(error.to_string());
         }
         _ => {}
     }
     // A read of any key takes a round through the cluster.
-    let answer = client.get("health").await;
+    let read = client.get("health").await;
     let took = start.elapsed();
-    let cluster = answer.as_ref().ok().and_then(|it| it.header).map(|it| it.cluster_id);
-    let problem = match answer {
-        // Who is denied permission was answered by a cluster that works.
-        Err(error) if error.code() != Code::PermissionDenied => error.to_string(),
-        _ => match client.alarms().await {
-            Ok(alarms) if alarms.is_empty() => String::new(),
-            Ok(alarms) => {
-                let names = alarms.iter().map(|member| match member.alarm() {
-                    AlarmType::Nospace => "NOSPACE ",
-                    AlarmType::Corrupt => "CORRUPT ",
-                    AlarmType::None => "UNKNOWN ",
-                });
-                format!("Active Alarm(s): {}", names.collect::<String>())
-            }
-            // A server that knows no alarms has none.
-            Err(error) if error.code() == Code::Unimplemented => String::new(),
-            Err(_) => "Unable to fetch the alarm list".into(),
-        },
+    let header = match read {
+        Ok(response) => response.header,
+        // A denial also comes from a cluster that works. An empty transaction needs no permission.
+        Err(error) if error.code() == Code::PermissionDenied => {
+            client.txn(Txn::new()).await.ok().and_then(|it| it.header)
+        }
+        Err(error) => return failed(error.to_string()),
     };
-    (problem, took, cluster)
+    Checked { problem: alarms(client).await, took, cluster: header.map(|it| it.cluster_id) }
+}
+
+/// Describes the active alarms; empty if there is none.
+async fn alarms(client: &Client) -> String {
+    match client.alarms().await {
+        Ok(alarms) if alarms.is_empty() => String::new(),
+        Ok(alarms) => {
+            let names = alarms.iter().map(|member| match member.alarm() {
+                AlarmType::Nospace => "NOSPACE ",
+                AlarmType::Corrupt => "CORRUPT ",
+                AlarmType::None => "UNKNOWN ",
+            });
+            format!("Active Alarm(s): {}", names.collect::<String>())
+        }
+        // A server that knows no alarms has none.
+        Err(error) if error.code() == Code::Unimplemented => String::new(),
+        Err(_) => "Unable to fetch the alarm list".into(),
+    }
 }
 
 /// Asks each endpoint by itself, and reports those that fail. Returns the answers and the last error.

@@ -3,11 +3,11 @@
 use tonic::Code;
 
 use super::{give_credentials, restore};
-use crate::support::archive::Archive;
+use crate::support::archive::{Archive, until_archived};
 use crate::support::block_on;
 use crate::support::cluster::Kind;
-use crate::support::command::{assert_prints, stdout};
-use crate::support::site::{Site, put};
+use crate::support::command::{assert_prints, run, stdout};
+use crate::support::site::{PASSWORD, Site, put};
 use crate::support::store::until;
 
 #[test]
@@ -116,7 +116,7 @@ fn full_standby_recovers_with_the_command_that_its_status_names() {
 }
 
 #[test]
-fn backup_is_verified_although_a_restart_has_ended_a_history_in_its_first_copy() {
+fn backup_names_no_revision_of_a_first_copy_and_is_verified_after_a_restart() {
     block_on(async {
         let source = Site::source(Kind::RaftKv, 1, None).await;
         let (root, value) = (source.client("root"), "v".repeat(50_000));
@@ -128,18 +128,41 @@ fn backup_is_verified_although_a_restart_has_ended_a_history_in_its_first_copy()
         let archive = Archive::in_directory(directory.as_ref());
         let backup = format!("--backup-url=file://{directory}");
         let mut standby = source.follower(1, &["--quota-backend-bytes=500000", &backup]);
+        standby.cluster.members[0].flags.retain(|flag| !flag.starts_with("--follow="));
         standby.start();
+        until_archived(&standby.cluster, 1, &standby.root_flags()).await;
+        standby.succeeds(&format!("follow start https://{}", source.cluster.endpoints()[0])).await;
         until("the archive ends in the first copy", async || {
             let output = archive.command("verify").await;
             !output.status.success()
                 && String::from_utf8_lossy(&output.stdout).contains("first copy")
         })
         .await;
+        let ranges = &archive.histories().await[0]["ranges"];
+        assert!(ranges[0]["last"]["revision"] == 1 && ranges[1].is_null(), "{ranges}");
         stdout(source.run("del --prefix key-").await);
         root.compact(put(&root, "key-a", "1").await, true).await.unwrap();
         standby.succeeds("follow restart --yes").await;
         until("both histories pass", async || archive.command("verify").await.status.success())
             .await;
         assert_eq!(archive.histories().await.len(), 2);
+    });
+}
+
+#[test]
+fn health_compares_the_clusters_for_a_user_who_may_not_read_its_key() {
+    block_on(async {
+        let source = Site::source(Kind::RaftKv, 1, None).await;
+        let standby = source.start_follower(1, &[]).await;
+        let both = [source.cluster.endpoints(), standby.cluster.endpoints()].concat().join(",");
+        let flags = format!("--endpoints={both} {} --user=bob:{PASSWORD}", source.root_flags());
+        let words = format!("{flags} endpoint health");
+        until("the clusters differ", async || {
+            String::from_utf8_lossy(&run(&[], &words).await.stderr).contains("different clusters")
+        })
+        .await;
+        standby.succeeds("follow relay on").await;
+        until("the relay counts as its source", async || run(&[], &words).await.status.success())
+            .await;
     });
 }
