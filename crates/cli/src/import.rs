@@ -9,7 +9,6 @@ mod text;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use go_values::quote;
 use raft_kv_client::Client;
 
 use crate::answer::Format;
@@ -106,12 +105,7 @@ impl Import {
         };
         let check = |file: KeyFile| match file.mistyped().filter(|_| !self.binary) {
             None => Ok(file),
-            Some(entry) => Err(format!(
-                "keys and values are in base64, so this would write {} = {}. To type text, edit the \
-                 output of `export --readable`; to write these bytes, add --binary",
-                quote(&entry.key),
-                quote(&entry.value)
-            )),
+            Some(entry) => Err(entry.mistake()),
         };
         text.and_then(|text| KeyFile::parse(&text)).and_then(check).map_err(|why| {
             Failure::error(format!("cannot import {name}: {why}. Nothing was changed"))

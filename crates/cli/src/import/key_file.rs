@@ -34,9 +34,21 @@ pub(super) struct Entry {
     pub(super) value: Bytes,
     pub(super) had_lease: bool,
     /// Whether the key or the value seems to be text in the place of base64, such as `6379` or `true`.
-    looks_typed: bool,
+    pub(super) looks_typed: bool,
     /// The entry's position in the text, in bytes.
     offset: usize,
+}
+
+impl Entry {
+    /// Describes the entry as one that looks typed.
+    pub(super) fn mistake(&self) -> String {
+        format!(
+            "keys and values are in base64, so this would write {} = {}. To type text, edit the \
+             output of `export --readable`; to write these bytes, add --binary",
+            go_values::quote(&self.key),
+            go_values::quote(&self.value)
+        )
+    }
 }
 
 impl KeyFile {

@@ -160,6 +160,9 @@ fn readable_export_keeps_all_values_and_typed_text_never_becomes_binary() {
         fs::write(&file, r#"{"kvs":[{"key":"a2V5","value":"6379"}]}"#).unwrap();
         let overwrite = format!("{import} --overwrite --yes");
         assert_prints(&client(&cluster, &overwrite).await, false, &["export --readable"]);
+        let beside_binary = r#"[{"key":"a2V5","value":"6379"},{"key":"Yg==","value":"/w=="}]"#;
+        fs::write(&file, beside_binary).unwrap();
+        assert_prints(&client(&cluster, &overwrite).await, false, &["export --readable"]);
         stdout(client(&cluster, &format!("{overwrite} --binary")).await);
         fs::write(&file, text.replace("5432", "6379")).unwrap();
         stdout(client(&cluster, &overwrite).await);
