@@ -8,6 +8,7 @@ pub mod limits;
 pub mod logging;
 pub mod metrics;
 pub mod os;
+pub mod p521;
 pub mod urls;
 pub mod version;
 pub mod workers;

@@ -1,6 +1,7 @@
 //! The TLS flags of the client ports and of the peer ports.
 
 use crate::base::key_files::pem;
+use crate::base::p521::P521;
 use crate::base::urls::Url;
 use crate::settings::flags::Flags;
 use arc_swap::ArcSwap;
@@ -228,6 +229,7 @@ fn versions(given: &Flags) -> Result<Vec<&'static SupportedProtocolVersion>, Str
 /// Returns the algorithms. As in Go, `--cipher-suites` restricts TLS 1.2 only.
 fn provider(given: &Flags, warnings: &mut Vec<String>) -> Result<CryptoProvider, String> {
     let (mut provider, wanted) = (aws_lc_rs::default_provider(), list(given, "cipher-suites"));
+    provider.kx_groups.push(&P521);
     // AES-128 first, as in Go: it is the fastest.
     let name_of = |suite: &SupportedCipherSuite| format!("{:?}", suite.suite());
     provider.cipher_suites.sort_by_key(|suite| !name_of(suite).contains("AES_128"));

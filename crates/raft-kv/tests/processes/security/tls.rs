@@ -519,3 +519,28 @@ fn bad_settings_are_refused_with_their_cause_and_create_no_data() {
         assert!(!member.data_dir().exists(), "{flags}");
     }
 }
+
+#[test]
+#[ignore = "needs openssl"]
+fn client_with_only_the_curve_p521_is_served() {
+    block_on(async {
+        let ca = Ca::new();
+        let mut cluster = secured(&ca, 1, &[]);
+        start(&mut cluster).await;
+        let member = &cluster.members[0];
+        ca.sign(&fields("client", 2)).write(&member.folder.join("client"));
+        for version in ["-tls1_2", "-tls1_3"] {
+            // In TLS 1.2, the list must also have the curve of the member's certificate.
+            let groups = if version == "-tls1_2" { "P-521:P-384" } else { "P-521" };
+            let line = format!(
+                "printf 'GET /version HTTP/1.0\\r\\n\\r\\n' | openssl s_client -ign_eof {version} \
+                 -groups {groups} -cert client.crt -key client.key -connect {}",
+                member.endpoint()
+            );
+            let mut shell = std::process::Command::new("sh");
+            let output = shell.args(["-c", &line]).current_dir(&member.folder).output().unwrap();
+            let text = String::from_utf8_lossy(&output.stdout);
+            assert!(text.contains("etcdserver") && text.contains("521 bits"), "{output:?}");
+        }
+    });
+}
