@@ -89,6 +89,28 @@ pub enum HistoryRetention {
     Revisions(i64),
 }
 
+impl HistoryRetention {
+    /// The bits of a code that hold the mode.
+    pub(crate) const MODE_BITS: u64 = 3;
+
+    /// Returns the code for [`crate::Declared::compaction`]. In one mode, a higher code keeps more.
+    pub fn code(retention: Option<HistoryRetention>) -> u64 {
+        match retention {
+            None => 1,
+            Some(HistoryRetention::Period(period)) => period.as_secs() << 2 | 2,
+            Some(HistoryRetention::Revisions(count)) => count.cast_unsigned() << 2 | 3,
+        }
+    }
+
+    /// Returns the longer of this retention and the one with a code of the same mode.
+    pub(crate) fn at_least(self, code: u64) -> HistoryRetention {
+        match self {
+            Self::Period(own) => Self::Period(own.max(Duration::from_secs(code >> 2))),
+            Self::Revisions(own) => Self::Revisions(own.max((code >> 2).cast_signed())),
+        }
+    }
+}
+
 /// Limits of a member's times and work.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {

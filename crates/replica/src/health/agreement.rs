@@ -2,6 +2,7 @@
 
 use super::Times;
 use super::vitals::Declared;
+use crate::config::HistoryRetention;
 use raft::NodeId;
 use std::collections::BTreeMap;
 
@@ -67,9 +68,22 @@ impl Agreement {
         })
     }
 
+    /// Returns the codes of the peers that have declared their compaction.
+    fn compactions(&self) -> impl Iterator<Item = u64> + Clone {
+        self.declared.values().map(|it| it.compaction).filter(|it| *it != 0)
+    }
+
+    /// Returns the longest history that any member keeps; `None` if one has another mode, or keeps all.
+    pub(crate) fn history(&self, own: HistoryRetention) -> Option<HistoryRetention> {
+        let own_code = HistoryRetention::code(Some(own));
+        self.compactions().try_fold(own, |longest, code| {
+            ((code ^ own_code) & HistoryRetention::MODE_BITS == 0).then(|| longest.at_least(code))
+        })
+    }
+
     /// Returns whether most peers that have declared their compaction have another one.
     pub(crate) fn is_compaction_different(&self, own: u64) -> bool {
-        let known = self.declared.values().map(|it| it.compaction).filter(|it| *it != 0);
+        let known = self.compactions();
         own != 0 && 2 * known.clone().filter(|it| *it != own).count() > known.count()
     }
 

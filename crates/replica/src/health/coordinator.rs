@@ -1,6 +1,7 @@
 //! Gathers a member's symptoms, exchanges vitals with its peers, and acts on them as the leader.
 
 use super::Times;
+use crate::config::HistoryRetention;
 use crate::context::Context;
 use crate::health::agreement::{Agreement, Retention};
 use crate::health::cluster::{ClusterHealth, Observations, judge_cluster};
@@ -112,6 +113,11 @@ impl Health {
     /// Converts a second of this member's clock to that of the majority.
     pub(crate) fn agreed_second(&self, second: u64) -> u64 {
         if second == 0 { 0 } else { second.saturating_add_signed(self.seen.clock_offset) }
+    }
+
+    /// See [`Agreement::history`].
+    pub(crate) fn agreed_history(&self, own: HistoryRetention) -> Option<HistoryRetention> {
+        self.agreement.history(own)
     }
 
     /// Discards a peer's vitals, because its process may have ended.

@@ -35,7 +35,7 @@ pub struct Vitals {
 pub struct Declared {
     /// The retention of its backup.
     pub retention: Retention,
-    /// A hash of its flags for automatic compaction; 0 if it is unknown.
+    /// The [code](crate::HistoryRetention::code) of its automatic compaction; 0 if it is unknown.
     pub compaction: u64,
     /// The stop that it is about to allow, or has allowed.
     pub reservation: Option<Reservation>,

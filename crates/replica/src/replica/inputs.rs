@@ -144,7 +144,7 @@ impl Replica {
         self.checkpoints.tick(&mut self.context, outbox);
         self.tick_values(outbox);
         self.tend_archive();
-        self.space.tick(&mut self.context, &mut self.checkpoints, outbox);
+        self.space.tick(&mut self.context, &mut self.checkpoints, &self.health, outbox);
         let findings = self.findings();
         self.health.tick(&mut self.context, findings, self.transfer.is_some(), outbox);
     }

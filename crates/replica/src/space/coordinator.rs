@@ -7,6 +7,7 @@ use crate::checkpoint::coordinator::Checkpoints;
 use crate::checkpoint::digests::Agreement;
 use crate::config::SpaceLimits;
 use crate::context::Context;
+use crate::health::coordinator::Health;
 use crate::outbox::Outbox;
 use crate::reply::{AlarmKind, Reply};
 use crate::space::auto_compaction::AutoCompaction;
@@ -164,6 +165,7 @@ impl Space {
         &mut self,
         context: &mut Context,
         checkpoints: &mut Checkpoints,
+        health: &Health,
         outbox: &mut Outbox,
     ) {
         let level = self.strictest_disk(context);
@@ -176,7 +178,7 @@ impl Space {
         self.leave_exhausted_disk(context);
         self.note_alarmed_bytes(context);
         let is_exhausted = level == DiskLevel::Exhausted;
-        let compaction = self.due_compaction(context).filter(|_| !is_exhausted);
+        let compaction = self.due_compaction(context, health).filter(|_| !is_exhausted);
         // During a replay the store's size and the alarms are those of the past.
         let is_current = context.has_quorum() && !checkpoints.receiving.is_needed(context);
         if context.has_own_proposal || !is_current {
@@ -232,7 +234,7 @@ impl Space {
         self.disk.level().max(if is_any_full { DiskLevel::Full } else { DiskLevel::Ample })
     }
 
-    fn due_compaction(&mut self, context: &Context) -> Option<Proposal> {
+    fn due_compaction(&mut self, context: &Context, health: &Health) -> Option<Proposal> {
         let (state, quota, bytes) =
             (&context.state, self.quota(context), self.charged_bytes(context));
         let has_grown = self.compaction.has_grown(bytes, quota.bytes().saturating_sub(bytes));
@@ -240,6 +242,7 @@ impl Space {
             || self.disk.level() > DiskLevel::Ample
             || context.alarms().restrict(AlarmKind::NoSpace);
         let now = Duration::from_micros(self.tick.as_micros() as u64 * context.now);
+        self.compaction.agree(|own| health.agreed_history(own));
         let revision = self.compaction.target(now, state.revision().0, is_short);
         // Revision 1 has no history before it.
         let is_due =

@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, id, put_at};
 use raft::{Index, NodeId};
-use replica::{Ailment, ClusterHealth, FeatureLevel, Input, PeerMessage};
+use replica::{Ailment, ClusterHealth, FeatureLevel, Impairment, Input, PeerMessage};
 
 /// The ticks after which a fault counts, and a few more for the vitals to spread.
 const DETECTION: u32 = 30 + 6;
@@ -315,5 +315,22 @@ fn slow_member_is_named_and_gets_no_leadership_by_its_priority() {
         let seen = &verdict(&cluster, id(3)).members[&id(2)];
         assert_eq!(seen.impairments.contains(replica::Impairment::DiskSlow), leader == id(1));
         assert_eq!((seen.ailment, cluster.leader()), (None, Some(leader)));
+    }
+}
+
+#[test]
+fn member_whose_clock_differs_from_the_others_reports_it() {
+    let (mut cluster, leader, followers) = healthy(3);
+    let differs = |cluster: &Cluster, member: NodeId| {
+        cluster.life(member).published.health.own.impairments.contains(Impairment::ClockDiffers)
+    };
+    for ahead in [60, 0] {
+        for (member, slot) in &mut cluster.slots {
+            let second = 1_800_000_000 + if *member == leader { ahead } else { 0 };
+            slot.life.as_mut().unwrap().replica.set_next_second(second);
+        }
+        cluster.tick(2 * DETECTION);
+        assert_eq!(differs(&cluster, leader), ahead > 0);
+        assert!(!followers.iter().any(|it| differs(&cluster, *it)));
     }
 }

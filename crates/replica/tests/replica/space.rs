@@ -4,9 +4,10 @@ use bytes::Bytes;
 use proto::etcdserverpb::{DeleteRangeRequest, LeaseGrantRequest};
 use raft::NodeId;
 use replica::{
-    Alarm, AlarmCause, AlarmKind, DiskLevel, FeatureLevel, HistoryRetention, Input, Misfit,
-    Proposal, Reply, RequestKind, SpaceLimits,
+    Alarm, AlarmCause, AlarmKind, Declared, DiskLevel, FeatureLevel, HistoryRetention, Input,
+    Misfit, Proposal, Reply, RequestKind, SpaceLimits,
 };
+use std::time::Duration;
 use wal::{Disk, MemoryDisk};
 
 use crate::cluster::*;
@@ -221,6 +222,25 @@ fn new_leader_continues_periodic_compaction() {
     assert!((2..=26).contains(&compacted(&cluster)), "{}", compacted(&cluster));
     cluster.tick(40);
     assert_eq!(compacted(&cluster), 51);
+}
+
+#[test]
+fn leader_keeps_the_history_that_another_member_would() {
+    let period = |ticks| Some(HistoryRetention::Period(ticks * TICK));
+    let second = (Duration::from_secs(1).as_micros() / TICK.as_micros()) as u32;
+    for (other, compacted_later) in [(period(4 * second), 11), (None, -1)] {
+        let limits = SpaceLimits { retention: period(second), ..NO_LIMITS };
+        let (mut cluster, leader) = cluster_with(3, limits, 20_000);
+        let declared =
+            Declared { compaction: HistoryRetention::code(other), ..Declared::default() };
+        cluster.connect_all();
+        cluster.round(cluster.follower(), vec![Input::Declared(declared)]);
+        put_many(&mut cluster, leader, 10, "v");
+        for compacted in [-1, compacted_later] {
+            cluster.tick(3 * second);
+            assert_eq!(cluster.life(leader).published.view.compacted(), compacted);
+        }
+    }
 }
 
 #[test]

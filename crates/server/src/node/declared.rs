@@ -20,11 +20,7 @@ pub fn of_config(config: &Config) -> Declared {
         seconds: backup.schedule.retention.map_or(u64::MAX, |it| it.as_secs().max(1)),
         bases_min: backup.schedule.bases_min as u64,
     });
-    let compaction = match config.sizes.space.retention {
-        None => 1,
-        Some(HistoryRetention::Period(period)) => period.as_secs() << 2 | 2,
-        Some(HistoryRetention::Revisions(count)) => count.cast_unsigned() << 2 | 3,
-    };
+    let compaction = HistoryRetention::code(config.sizes.space.retention);
     Declared { retention, compaction, ..Declared::default() }
 }
 
