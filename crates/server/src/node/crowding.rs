@@ -21,7 +21,8 @@ use tracing::{info, warn};
 const FREE_FACTOR: u64 = 4;
 /// A team is never refused for less than the store divided by this.
 const SMALL_PART: u64 = 8;
-/// The shortest pause between two counts. A pause also lasts ten times as long as the count before it.
+/// The shortest pause between two counts. A pause also lasts ten times as long as the count before it,
+/// unless a quarter of the free space is used meanwhile.
 const PAUSE: Duration = Duration::from_millis(200);
 /// The remembered grants beyond twice the existing leases from which ended ones are forgotten.
 const ENDED_LEASES_MAX: usize = 4096;
@@ -148,9 +149,10 @@ fn crowding_prefixes(view: &View, bytes_max: u64) -> BTreeSet<Bytes> {
 
 /// Keeps the refused teams current.
 pub async fn watch(service: Arc<Shared>) {
+    let free_in = |view: &View| service.setup.quota_for(view).saturating_sub(view.size());
     loop {
         let (view, began) = (service.published.load().view.clone(), Instant::now());
-        let free = service.setup.quota_for(&view).saturating_sub(view.size());
+        let free = free_in(&view);
         let grants: usize = service.crowding.grants().values().map(Vec::len).sum();
         let has_teams = grants > 0 || view.quotas().next().is_some();
         let refused = if has_teams && view.size() / FREE_FACTOR > free
@@ -164,6 +166,10 @@ pub async fn watch(service: Arc<Shared>) {
             Refused::default()
         };
         service.crowding.publish(refused, free);
-        tokio::time::sleep(PAUSE.max(10 * began.elapsed()).min(50 * PAUSE)).await;
+        let due = Instant::now() + (10 * began.elapsed()).min(50 * PAUSE);
+        tokio::time::sleep(PAUSE).await;
+        while Instant::now() < due && free_in(&service.published.load().view) >= free / 4 * 3 {
+            tokio::time::sleep(PAUSE).await;
+        }
     }
 }

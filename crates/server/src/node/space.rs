@@ -180,6 +180,9 @@ fn note_store(sizes: &Sizes, state: &ReadState, quota: u64) {
     let advice = match sizes.space.retention {
         None if 4 * history > size => "Compact, or set --auto-compaction-retention",
         Some(_) if 4 * history > size => "Compact, or lower --auto-compaction-retention",
+        _ if 2 * state.view.lease_count() as u64 * store::LEASE_OVERHEAD > size => {
+            "Most of it is leases: revoke some, or find the client that grants them"
+        }
         _ if sizes.space.quota_bytes > Some(quota)
             || size == state.view.memory() && quota == sizes.memory.store =>
         {
