@@ -76,9 +76,11 @@ fn read_at_the_leader_waits_for_a_put_that_a_follower_has_acknowledged() {
 fn lease_that_a_follower_has_granted_is_not_missing() {
     let (mut cluster, leader) = connected();
     write_behind_the_leader(&mut cluster, grant());
-    let renewal = ask(&mut cluster, leader, LeaseQuery::Renew);
+    let [renewal, time] =
+        [LeaseQuery::Renew, LeaseQuery::TimeToLive].map(|it| ask(&mut cluster, leader, it));
     let_the_leader_know(&mut cluster);
     assert_eq!(cluster.reply(renewal), Some(&Reply::LeaseRenewed { ttl: 60 }));
+    assert!(matches!(cluster.reply(time), Some(Reply::LeaseTimeToLive { remaining: Some(_) })));
 }
 
 #[test]

@@ -177,6 +177,11 @@ fn tick(config: &Config) -> Duration {
     config.heartbeat / TICKS_PER_HEARTBEAT
 }
 
+/// Returns the silence after which a leader is suspected. A raised election timeout asks for patience.
+fn silence_min(election: Duration, heartbeat: Duration) -> Option<Duration> {
+    (election <= EARLY_ELECTION_MAX).then(|| SILENCE_MIN.max(heartbeat * 5 / 2))
+}
+
 fn replica_config(
     Setup { config, cluster, sizes, .. }: &Setup,
 ) -> Result<replica::Config, StartError> {
@@ -189,8 +194,7 @@ fn replica_config(
             id: cluster.own.into(),
             election_ticks: ticks(config.election),
             heartbeat_ticks: TICKS_PER_HEARTBEAT,
-            silence_ticks_min: (config.election <= EARLY_ELECTION_MAX)
-                .then(|| ticks(SILENCE_MIN.max(config.heartbeat * 5 / 2))),
+            silence_ticks_min: silence_min(config.election, config.heartbeat).map(ticks),
             seed,
             pre_vote: config.pre_vote,
             check_quorum: true,
@@ -245,5 +249,17 @@ impl NodeThread {
             // A name may still be looked up, which cannot be cancelled.
             runtime.shutdown_background();
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn election_timeout_above_the_default_is_waited_out() {
+        let millis = Duration::from_millis;
+        assert_eq!(silence_min(millis(1000), millis(100)), Some(millis(250)));
+        assert_eq!(silence_min(millis(1001), millis(100)), None);
     }
 }

@@ -457,7 +457,7 @@ impl Writes {
     }
 }
 
-/// Puts a new key at each member in turn, until the test stops the load.
+/// Puts a new key at each member in turn, and reads it at the next, until the test stops the load.
 async fn write(load: Rc<Load>, endpoints: Vec<String>) -> Writes {
     let limit = Duration::from_secs(2);
     let connections: Vec<_> =
@@ -471,6 +471,10 @@ async fn write(load: Rc<Load>, endpoints: Vec<String>) -> Writes {
             ..Default::default()
         };
         if connection.put(put).await.is_ok() {
+            let get = pb::RangeRequest { key: key.clone().into(), ..Default::default() };
+            if let Ok(got) = connections[(n + 1) % connections.len()].range(get).await {
+                assert_eq!(got.count, 1, "the next member lacks {key}");
+            }
             writes.acknowledged.insert(key);
             load.acknowledged.set(writes.acknowledged.len());
         } else {
