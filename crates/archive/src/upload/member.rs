@@ -100,6 +100,13 @@ pub(super) fn is_in_first_copy(member: &impl Member) -> bool {
     member.state().cluster.following.is_in_first_copy()
 }
 
+/// Waits until the member's store holds a state that a restore accepts.
+pub(super) async fn until_restorable(member: &impl Member) {
+    while is_in_first_copy(member) {
+        sleep(POLL).await;
+    }
+}
+
 /// Waits until a quorum has confirmed that the member leads.
 pub(super) async fn confirm_leadership(member: &impl Member) {
     member.catch_up().await;
@@ -129,9 +136,7 @@ pub(super) async fn usable_checkpoint(
 ) -> io::Result<(Index, Revision, Mark)> {
     let (files, mut polls) = (member.files(), 0);
     loop {
-        while is_in_first_copy(member) {
-            sleep(POLL).await;
-        }
+        until_restorable(member).await;
         // A restored checkpoint has no mark, like that of a release without marks.
         if let Some(index) =
             files.newest_checkpoint()?.filter(|it| *it >= oldest && files.has_entries_after(*it))

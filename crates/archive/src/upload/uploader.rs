@@ -1,6 +1,8 @@
 //! The state that a leader's tasks share while they work on one history.
 
-use super::member::{Member, Schedule, confirm_leadership, discarded_at, usable_checkpoint};
+use super::member::{
+    Member, Schedule, confirm_leadership, discarded_at, until_restorable, usable_checkpoint,
+};
 use super::reporter::Reporter;
 use super::status::{Task, UploadStatus};
 use super::tail::{self, Listed, Tail};
@@ -48,20 +50,23 @@ impl<'a, M: Member> Uploader<'a, M> {
     pub(super) async fn open(reporter: &'a Reporter<'a, M>, schedule: Schedule) -> Uploader<'a, M> {
         let (member, before) = (reporter.member, reporter.status());
         let (complete_at, began) = (before.complete_at, member.unix_time().as_secs());
-        let (is_broken, discarded_at) = (before.index > Index(0), discarded_at(member));
+        let is_broken = before.index > Index(0);
         reporter.update(|status| {
             *status =
                 UploadStatus { is_leader: true, is_broken, complete_at, ..UploadStatus::default() }
         });
         let attempt = async || {
-            let archive = member.archive().await?;
+            let (discarded, archive) = (discarded_at(member), member.archive().await?);
             let Some((history, tail)) = tail::find(member, &archive).await? else {
-                return begin_history(member, &archive, began, is_broken).await;
+                // A standby may begin its copy again meanwhile.
+                until_restorable(member).await;
+                let discarded = discarded_at(member);
+                return Ok((discarded, begin_history(member, &archive, began, is_broken).await?));
             };
             check_key(&history, tail.base, tail.segment).await?;
-            Ok((history, tail))
+            Ok((discarded, (history, tail)))
         };
-        let (history, tail) = reporter.retry(Task::Entries, attempt).await;
+        let (discarded_at, (history, tail)) = reporter.retry(Task::Entries, attempt).await;
         info!(history = history.name(), "this member uploads the backup");
         reporter.update(|status| history.name().clone_into(&mut status.history));
         let uploader = Uploader {

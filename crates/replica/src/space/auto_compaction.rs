@@ -17,8 +17,6 @@ const HOUR: Duration = Duration::from_secs(3600);
 #[derive(Debug)]
 pub(crate) struct AutoCompaction {
     retention: Option<HistoryRetention>,
-    /// The longest retention of any member. Without one, the own applies only while space is short.
-    agreed: Option<HistoryRetention>,
     /// The revision at earlier times, oldest first.
     samples: VecDeque<(Duration, i64)>,
     /// The time of the last sample, or of the last target by a number of revisions.
@@ -32,14 +30,8 @@ pub(crate) struct AutoCompaction {
 
 impl AutoCompaction {
     pub(crate) fn new(retention: Option<HistoryRetention>) -> AutoCompaction {
-        let (samples, last, target, revision) = Default::default();
-        let (agreed, lowest_bytes) = (retention, u64::MAX);
-        AutoCompaction { retention, agreed, samples, last, target, revision, lowest_bytes }
-    }
-
-    /// Notes the retention on which the members agree, given this one's.
-    pub(crate) fn agree(&mut self, on: impl FnOnce(HistoryRetention) -> Option<HistoryRetention>) {
-        self.agreed = self.retention.and_then(on);
+        let (samples, last) = (VecDeque::new(), Duration::ZERO);
+        AutoCompaction { retention, samples, last, target: 0, revision: 0, lowest_bytes: u64::MAX }
     }
 
     /// Notes the store's size. Returns whether it has grown by half of the `free_bytes` since the last
@@ -56,8 +48,7 @@ impl AutoCompaction {
             self.samples.clear();
             self.target = 0;
         }
-        let applies = self.agreed.is_some() || is_space_short;
-        match self.agreed.or(self.retention) {
+        match self.retention {
             None => {}
             Some(HistoryRetention::Period(period)) => {
                 if self.samples.is_empty() || now >= self.last + period.min(HOUR) / SAMPLES {
@@ -71,13 +62,13 @@ impl AutoCompaction {
             }
             Some(HistoryRetention::Revisions(kept)) => {
                 let interval = if is_space_short { URGENT_INTERVAL } else { REVISIONS_INTERVAL };
-                if applies && now >= self.last + interval {
+                if now >= self.last + interval {
                     (self.last, self.target) = (now, revision.saturating_sub(kept).max(0));
                     self.lowest_bytes = u64::MAX;
                 }
             }
         }
-        if applies { self.target } else { 0 }
+        self.target
     }
 }
 
@@ -99,17 +90,6 @@ mod tests {
         let period = |seconds| HistoryRetention::Period(Duration::from_secs(seconds));
         assert_eq!(changes(period(100), 125, true), [(100, 1), (110, 11), (120, 21)]);
         assert_eq!(changes(period(7200), 7600, false), [(7200, 1), (7560, 361)]);
-    }
-
-    #[test]
-    fn retention_without_agreement_applies_only_while_space_is_short() {
-        for own in [HistoryRetention::Period(HOUR), HistoryRetention::Revisions(50)] {
-            let mut schedule = AutoCompaction::new(Some(own));
-            schedule.agree(|_| None);
-            assert_eq!(schedule.target(Duration::ZERO, 50, false), 0);
-            assert_eq!(schedule.target(HOUR, 100, false), 0);
-            assert_eq!(schedule.target(HOUR, 100, true), 50);
-        }
     }
 
     #[test]

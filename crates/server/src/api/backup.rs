@@ -117,15 +117,17 @@ impl Shared {
             ),
             Health::Failing(error) => (pb::State::Failing, error),
             Health::Standby => (pb::State::Standby, String::new()),
-            Health::Starting => (pb::State::Starting, String::new()),
-            Health::Running => match self.copy_fault() {
+            health @ (Health::Starting | Health::Running) => match self.copy_fault() {
                 Some(fault) => {
                     (pb::State::Failing, format!("the archived copy is not current: {fault}"))
                 }
+                None if health == Health::Starting => (pb::State::Starting, String::new()),
                 None => (pb::State::Running, String::new()),
             },
         };
-        let lag = upload.complete_at.filter(|_| upload.revision < revision).map(|at| at.elapsed());
+        let is_behind =
+            upload.revision < revision && !published.cluster.following.is_in_first_copy();
+        let lag = upload.complete_at.filter(|_| is_behind).map(|at| at.elapsed());
         let gap = gaps(upload).pop().unwrap_or_default();
         pb::StatusResponse {
             state: state.into(),
