@@ -34,7 +34,9 @@ pub(super) struct Entry {
     pub(super) value: Bytes,
     pub(super) had_lease: bool,
     /// Whether the key or the value seems to be text in the place of base64, such as `6379` or `true`.
-    pub(super) looks_typed: bool,
+    looks_typed: bool,
+    /// Whether the value does.
+    pub(super) has_typed_value: bool,
     /// The entry's position in the text, in bytes.
     offset: usize,
 }
@@ -173,8 +175,10 @@ impl<'a> Source<'a> {
         let is_typed = |name, bytes| {
             fields.get(name).is_some_and(|raw| is_typed(raw.get().trim_matches('"'), bytes))
         };
-        let looks_typed = is_typed("key", &key) || is_typed("value", &value);
-        Ok(Entry { key, value, had_lease: lease != 0.0, looks_typed, offset: self.offset(kv) })
+        let has_typed_value = is_typed("value", &value);
+        let looks_typed = has_typed_value || is_typed("key", &key);
+        let (had_lease, offset) = (lease != 0.0, self.offset(kv));
+        Ok(Entry { key, value, had_lease, looks_typed, has_typed_value, offset })
     }
 
     /// Reads a key of the readable form. A number, `true` and `false` are text as they were typed.
@@ -203,6 +207,7 @@ impl<'a> Source<'a> {
             value,
             had_lease,
             looks_typed: false,
+            has_typed_value: false,
             offset: self.offset(raw),
         })
     }

@@ -45,9 +45,9 @@ impl Plan {
             })?;
             // Beside other binary values, only the text that it replaces gives a typed value away.
             let is_text = |value: &[u8]| !value.is_empty() && str::from_utf8(value).is_ok();
-            let replaces_text = now.as_ref().is_some_and(|it| is_text(&it.value));
-            let is_mistyped = entry.looks_typed && replaces_text && !is_text(&entry.value);
-            if is_mistyped && options.overwrite && !options.binary {
+            let replaces_text =
+                now.as_ref().is_some_and(|it| is_text(&it.value) && it.value != entry.value);
+            if entry.has_typed_value && replaces_text && options.overwrite && !options.binary {
                 return Err(Failure::error(format!("{}. Nothing was changed", entry.mistake())));
             }
             plan.add(options, entry, now);

@@ -160,7 +160,7 @@ fn readable_export_keeps_all_values_and_typed_text_never_becomes_binary() {
         fs::write(&file, r#"{"kvs":[{"key":"a2V5","value":"6379"}]}"#).unwrap();
         let overwrite = format!("{import} --overwrite --yes");
         assert_prints(&client(&cluster, &overwrite).await, false, &["export --readable"]);
-        let beside_binary = r#"[{"key":"a2V5","value":"6379"},{"key":"Yg==","value":"/w=="}]"#;
+        let beside_binary = r#"[{"key":"a2V5","value":"3600"},{"key":"Yg==","value":"/w=="}]"#;
         fs::write(&file, beside_binary).unwrap();
         assert_prints(&client(&cluster, &overwrite).await, false, &["export --readable"]);
         stdout(client(&cluster, &format!("{overwrite} --binary")).await);
