@@ -34,6 +34,10 @@ impl AutoCompaction {
         AutoCompaction { retention, samples, last, target: 0, revision: 0, lowest_bytes: u64::MAX }
     }
 
+    pub(crate) fn retention(&self) -> Option<HistoryRetention> {
+        self.retention
+    }
+
     /// Notes the store's size. Returns whether it has grown by half of the `free_bytes` since the last
     /// compaction. Otherwise the store is large because of its live keys, and a compaction frees little.
     pub(crate) fn has_grown(&mut self, store_bytes: u64, free_bytes: u64) -> bool {

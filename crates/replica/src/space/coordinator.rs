@@ -43,6 +43,8 @@ pub(crate) struct Space {
     /// The tick at which this member, which leads on an exhausted disk, transfers leadership.
     transfer_at: Option<u64>,
     compaction: AutoCompaction,
+    /// The schedule by the longest retention of any member.
+    agreed_compaction: AutoCompaction,
     tick: Duration,
     /// For each member with a NOSPACE alarm that does not keep up with this leader: the tick at
     /// which its alarm is cleared.
@@ -61,6 +63,7 @@ impl Space {
             alarmed_bytes: 0,
             transfer_at: None,
             compaction: AutoCompaction::new(limits.retention),
+            agreed_compaction: AutoCompaction::new(limits.retention),
             tick,
             lagging: BTreeMap::new(),
             judged: BTreeMap::new(),
@@ -238,12 +241,20 @@ impl Space {
         let (state, quota, bytes) =
             (&context.state, self.quota(context), self.charged_bytes(context));
         let has_grown = self.compaction.has_grown(bytes, quota.bytes().saturating_sub(bytes));
-        let is_short = has_grown && quota.is_half_used(bytes)
-            || self.disk.level() > DiskLevel::Ample
-            || context.alarms().restrict(AlarmKind::NoSpace);
+        let is_full =
+            self.disk.level() > DiskLevel::Ample || context.alarms().restrict(AlarmKind::NoSpace);
+        let is_short = has_grown && quota.is_half_used(bytes) || is_full;
         let now = Duration::from_micros(self.tick.as_micros() as u64 * context.now);
-        self.compaction.agree(|own| health.agreed_history(own));
-        let revision = self.compaction.target(now, state.revision().0, is_short);
+        let mut revision = self.compaction.target(now, state.revision().0, is_short);
+        let agreed = self.compaction.retention().and_then(|own| health.agreed_history(own));
+        if agreed != self.agreed_compaction.retention() {
+            self.agreed_compaction = AutoCompaction::new(agreed);
+        }
+        // Another member's flags keep more history only while there is space for it.
+        let agreed_revision = self.agreed_compaction.target(now, state.revision().0, false);
+        if agreed != self.compaction.retention() && !is_full && !quota.is_half_used(bytes) {
+            revision = agreed_revision;
+        }
         // Revision 1 has no history before it.
         let is_due =
             revision > state.compacted().max(1) && !context.alarms().restrict(AlarmKind::Corrupt);

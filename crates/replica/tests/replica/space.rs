@@ -244,6 +244,22 @@ fn leader_keeps_the_history_that_another_member_would() {
 }
 
 #[test]
+fn longer_retention_of_another_member_fills_no_store() {
+    let retention = Some(HistoryRetention::Period(10 * TICK));
+    let (mut cluster, leader) = cluster_with(3, SpaceLimits { retention, ..QUOTA }, 20_000);
+    let hour = Some(HistoryRetention::Period(Duration::from_secs(3600)));
+    let declared = Declared { compaction: HistoryRetention::code(hour), ..Declared::default() };
+    cluster.connect_all();
+    cluster.round(cluster.follower(), vec![Input::Declared(declared)]);
+    for _ in 0..30 {
+        cluster.tick(15);
+        cluster.put(leader, "key", &"v".repeat(5000));
+        cluster.settle();
+    }
+    assert_eq!(cluster.life(leader).published.view.revision().0, 31);
+}
+
+#[test]
 fn compaction_frees_the_disk_without_further_writes() {
     let (mut cluster, leader) = cluster_with(3, NO_LIMITS, 50_000);
     put_many(&mut cluster, leader, 100, "v");

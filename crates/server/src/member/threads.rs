@@ -84,6 +84,8 @@ pub(super) fn start(
         ),
         transport: Transport::new(&service, Arc::clone(&outgoing), inbox.clone(), calls),
     };
+    // Before the first vitals, in which peers would take the default for this member's retention.
+    let _ = inbox.send(declared::event(*service.declared.borrow()).into());
     let node = node.start(listeners.peers, &files)?;
     let accept_tasks =
         serve_early(&control, control_handle, listeners.early_pages, &files, &service)?;

@@ -24,12 +24,16 @@ pub fn of_config(config: &Config) -> Declared {
     Declared { retention, compaction, ..Declared::default() }
 }
 
+/// Returns the event that tells the node these facts.
+pub fn event(declared: Declared) -> NodeEvent {
+    NodeEvent::Inputs(vec![Input::Declared(declared)])
+}
+
 /// Passes each change to the node.
 pub async fn forward(service: Arc<Shared>, inbox: NodeInbox) {
     let mut changes = service.declared.subscribe();
     loop {
-        let input = Input::Declared(*changes.borrow_and_update());
-        let _ = inbox.send(NodeEvent::Inputs(vec![input]).into());
+        let _ = inbox.send(event(*changes.borrow_and_update()).into());
         let _ = changes.changed().await;
     }
 }
