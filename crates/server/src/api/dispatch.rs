@@ -5,7 +5,7 @@ use crate::api;
 use crate::api::http::{http1, pages, serve_stream};
 use crate::base::limits::{
     CLIENT_HANDSHAKE_TIMEOUT, CLIENT_HELD_BYTES_MAX, CLIENT_UNSENT_BYTES_MAX, CONNECTION_BYTES,
-    DISTRUST_GRACE, FIRST_CALL_TIME, PEER_URLS_BYTES_MAX, REQUEST_SLACK_BYTES,
+    DISTRUST_GRACE, PEER_URLS_BYTES_MAX, REQUEST_SLACK_BYTES,
 };
 use crate::base::os::open_files::ConnectionPermit;
 use crate::net::connections::accept::LimitedListener;
@@ -51,6 +51,7 @@ pub async fn accept(
         let (Incoming { socket, security }, from, permit) = listener.next_if(has_memory).await;
         let budget = ConnectionBudget::new(Arc::clone(shared), from.0);
         let charge = Charge::new(&budget, Resource::Connections, CONNECTION_BYTES);
+        budget.account.set_before_response(true);
         if let Ok(socket) = socket.detach() {
             let _ = thread.send((socket, security, budget, (permit, charge)));
         }
@@ -79,13 +80,8 @@ pub async fn serve(
                         () = cutoff => {}
                     }
                 };
-                let idle = async {
-                    tokio::time::sleep(FIRST_CALL_TIME).await;
-                    budget.account.set_before_call(false);
-                    std::future::pending().await
-                };
                 tokio::select! {
-                    () = idle => {}
+                    never = budget.account.expect_first_call() => match never {},
                     () = budget.account.revocation(Resource::Connections, Priority::Normal) => {}
                     () = served => {}
                 }
@@ -158,7 +154,6 @@ async fn connection(
     {
         return debug!(%client, "closing a connection beyond the share of its certificate");
     }
-    budget.account.set_before_call(true);
     // Not every socket and system has this option.
     let _ = crate::base::os::tcp::limit_unsent_bytes(&socket, CLIENT_UNSENT_BYTES_MAX);
     let mut socket =

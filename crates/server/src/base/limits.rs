@@ -201,6 +201,8 @@ pub const TCP_KEEPALIVE_RETRIES: u32 = 3;
 
 /// Memory of an idle connection with TLS.
 pub const CONNECTION_BYTES: usize = 40 << 10;
+/// Memory by which a connection may grow with its first response: its buffers and minimum shares.
+pub const FIRST_RESPONSE_BYTES: usize = 64 << 10;
 /// Bytes of each budget for requests and responses that a connection may always have.
 pub const SHARE_BYTES_MIN: usize = 8 << 10;
 /// Bytes of a budget that a user may have although memory is short: a request of the largest default

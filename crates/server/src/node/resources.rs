@@ -1,8 +1,8 @@
 //! Keeps the budgets in step with the memory that the member has, and with its limit.
 
 use crate::base::limits::{
-    CONNECTION_BYTES, FREED_MEMORY_BYTES, MEMORY_BASE_BYTES, MEMORY_MARGIN_MIN, MEMORY_MARGIN_PART,
-    RESIZE_INTERVAL, SPACE_INTERVAL,
+    FIRST_RESPONSE_BYTES, FREED_MEMORY_BYTES, MEMORY_BASE_BYTES, MEMORY_MARGIN_MIN,
+    MEMORY_MARGIN_PART, RESIZE_INTERVAL, SPACE_INTERVAL,
 };
 use crate::base::os::{freed_memory, memory, process_stats};
 use crate::node::shared::Shared;
@@ -44,7 +44,7 @@ fn free_memory(member: &Shared) -> isize {
         MEMORY_BASE_BYTES + view.memory() * 3 / 2 + unwritten + cached + budgets
     };
     let resident = process_stats::resident_bytes().unwrap_or_else(estimate);
-    let expected = member.resources.shares.connections_before_a_call() * CONNECTION_BYTES;
+    let expected = member.resources.shares.connections_before_a_response() * FIRST_RESPONSE_BYTES;
     let margin = MEMORY_MARGIN_MIN.clamp(limit / MEMORY_MARGIN_PART, limit / 5);
     let signed = |bytes: u64| isize::try_from(bytes).unwrap_or(isize::MAX);
     signed(limit - margin) - signed(resident + expected as u64)

@@ -2,12 +2,13 @@
 
 use crate::base::fair_queue::Holder;
 use crate::base::limits::{
-    NEWCOMER_THREAD_TURNS, NEWCOMER_TIME, RESERVED_CALLS_PART, REVOCATION_INTERVAL, REVOKED_PART,
-    SHARE_BYTES_MIN, USER_BYTES_MIN, USER_PART,
+    FIRST_CALL_TIME, NEWCOMER_THREAD_TURNS, NEWCOMER_TIME, RESERVED_CALLS_PART,
+    REVOCATION_INTERVAL, REVOKED_PART, SHARE_BYTES_MIN, USER_BYTES_MIN, USER_PART,
 };
 use crate::net::connections::shares::{Amounts, Resource, Shares};
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -54,8 +55,8 @@ pub struct Account {
     opened: Instant,
     /// Whether its threads have had the turns that a login takes.
     has_had_turns: AtomicBool,
-    /// Whether it counts among [`Shares::connections_before_a_call`].
-    is_before_call: AtomicBool,
+    /// Whether it counts among [`Shares::connections_before_a_response`].
+    is_before_response: AtomicBool,
     /// Changed under the lock of `state`, so that the user's sums stay right.
     held: Amounts,
     /// Taken for a few instructions.
@@ -80,7 +81,7 @@ impl Account {
     pub fn open(shares: &Arc<Shares>, client: Option<SocketAddr>) -> Arc<Account> {
         let user = find_user(shares, b"");
         let state = State { user, revocable: BTreeMap::new(), next_call: 0, revoked_at: None };
-        let (held, turn, closing, has_had_turns, is_before_call) = Default::default();
+        let (held, turn, closing, has_had_turns, is_before_response) = Default::default();
         let mut holders = shares.holders();
         holders.next_id += 1;
         let (shares, id, state) = (Arc::clone(shares), holders.next_id, Mutex::new(state));
@@ -91,7 +92,7 @@ impl Account {
             client,
             opened,
             has_had_turns,
-            is_before_call,
+            is_before_response,
             held,
             state,
             turn,
@@ -108,15 +109,25 @@ impl Account {
         self.state().user.name == name || self.admit_user(name)
     }
 
-    /// Notes that the connection is established and has made no call, or that this has ended.
+    /// Notes that the connection has had no response, or that this has ended.
     #[inline]
-    pub fn set_before_call(&self, is_before: bool) {
-        if self.is_before_call.load(Relaxed) != is_before
-            && self.is_before_call.swap(is_before, Relaxed) != is_before
+    pub fn set_before_response(&self, is_before: bool) {
+        if self.is_before_response.load(Relaxed) != is_before
+            && self.is_before_response.swap(is_before, Relaxed) != is_before
         {
-            let count = &self.shares.before_a_call;
+            let count = &self.shares.before_a_response;
             _ = if is_before { count.fetch_add(1, Relaxed) } else { count.fetch_sub(1, Relaxed) };
         }
+    }
+
+    /// Stops keeping memory for a first response once the connection has no call that waits for it.
+    pub async fn expect_first_call(&self) -> Infallible {
+        tokio::time::sleep(FIRST_CALL_TIME).await;
+        while self.is_before_response.load(Relaxed) && self.held(Resource::Requests) > 0 {
+            tokio::time::sleep(FIRST_CALL_TIME).await;
+        }
+        self.set_before_response(false);
+        std::future::pending().await
     }
 
     /// Notes whether the connection's user has a rate.
@@ -208,6 +219,9 @@ impl Account {
     /// Changes a holding, whether the budget has room or not.
     #[inline]
     pub(super) fn change(&self, resource: Resource, before: usize, after: usize) {
+        if matches!(resource, Resource::Responses | Resource::LastingCalls) {
+            self.set_before_response(false);
+        }
         let (place, more, state) = (resource as usize, after.wrapping_sub(before), self.state());
         self.held[place].fetch_add(more, SeqCst);
         state.user.held[place].fetch_add(more, Relaxed);
@@ -350,7 +364,7 @@ impl Account {
 
 impl Drop for Account {
     fn drop(&mut self) {
-        self.set_before_call(false);
+        self.set_before_response(false);
         self.shares.holders().accounts.remove(&self.id);
         forget_if_last(&self.shares, &self.state().user);
     }
@@ -487,6 +501,16 @@ mod tests {
             assert_eq!(large.shares.level(resource).free, 0);
             fill([&large, &small], resource);
             assert_eq!([large, small].map(|it| it.held(resource)), [5 * MIB, USER_BYTES_MIN]);
+        }
+    }
+
+    #[test]
+    fn memory_is_kept_for_a_connection_while_its_first_call_waits() {
+        let [account] = accounts([""]);
+        account.set_before_response(true);
+        for (resource, count) in [(Resource::Requests, 1), (Resource::Responses, 0)] {
+            account.change(resource, 0, STEP);
+            assert_eq!(account.shares.connections_before_a_response(), count);
         }
     }
 

@@ -103,7 +103,6 @@ impl RequestCharge {
 
     /// Charges the state of a call and a small message. Returns false if they do not fit.
     pub fn add_call(&mut self) -> bool {
-        self.connection.account.set_before_call(false);
         let fits = self.add(CALL_BYTES + SMALL_REQUEST_BYTES);
         self.unused = SMALL_REQUEST_BYTES;
         fits

@@ -7,7 +7,8 @@
 
 use crate::base::fair_queue::Largest;
 use crate::base::limits::{
-    ANONYMOUS_KEPT, BUDGET_KEPT_PART, CONNECTION_BYTES, FREE_MEMORY_PART, REVOCATION_INTERVAL,
+    ANONYMOUS_KEPT, BUDGET_KEPT_PART, CONNECTION_BYTES, FIRST_RESPONSE_BYTES, FREE_MEMORY_PART,
+    REVOCATION_INTERVAL,
 };
 use crate::base::logging::warnings::WarnInterval;
 use crate::net::connections::account::{Account, Activity, User};
@@ -100,7 +101,7 @@ impl Level {
 pub struct Shares {
     pub(super) used: Amounts,
     max: Amounts,
-    pub(super) before_a_call: AtomicUsize,
+    pub(super) before_a_response: AtomicUsize,
     /// The sum of all uses at which the member's memory is exhausted.
     used_max: AtomicUsize,
     /// The uses when memory was last found free, or their lowest values since.
@@ -126,7 +127,7 @@ impl Shares {
         let shares = Shares {
             used,
             max,
-            before_a_call: AtomicUsize::new(0),
+            before_a_response: AtomicUsize::new(0),
             used_max: usize::MAX.into(),
             used_before_shortage,
             contention,
@@ -169,15 +170,16 @@ impl Shares {
         Level { resource, used, free: max.saturating_sub(used).min(free_memory.max(kept)) }
     }
 
-    /// Returns the bytes that all budgets use.
+    /// Returns the bytes that all budgets use, and those that are kept for first responses.
     pub fn all_used(&self) -> usize {
-        self.used.iter().map(|used| used.load(Relaxed)).sum()
+        let kept = self.connections_before_a_response() * FIRST_RESPONSE_BYTES;
+        self.used.iter().fold(kept, |sum, used| sum + used.load(Relaxed))
     }
 
-    /// Returns the number of established connections that have made no call. Most of their memory is
+    /// Returns the number of connections that have had no response. Most of their memory is
     /// not resident yet.
-    pub fn connections_before_a_call(&self) -> usize {
-        self.before_a_call.load(Relaxed)
+    pub fn connections_before_a_response(&self) -> usize {
+        self.before_a_response.load(Relaxed)
     }
 
     /// Returns how often a budget has delayed or refused a client.
@@ -252,7 +254,10 @@ impl Shares {
             {
                 return true;
             }
-            if anonymous.is_none() {
+            // The memory that is kept for first responses may soon be free again.
+            let is_kept = self.connections_before_a_response() > 0
+                && self.level(resource).used + CONNECTION_BYTES <= self.max(resource);
+            if anonymous.is_none() && (has_users || !is_kept) {
                 return false;
             }
             drop(anonymous);
