@@ -38,7 +38,13 @@ impl Cluster {
     /// Draws the time that work at the checkpoints takes: it may be done before a write of the log that was asked
     /// for earlier.
     fn checkpoint_time(&mut self, id: NodeId) -> Micros {
-        self.machine(id).sync_time + if self.timing.one_in(3) { 1 } else { 3 * self.disk_time(id) }
+        let on_disk = if self.timing.one_in(3) { 1 } else { 3 * self.disk_time(id) };
+        let (now, takes) = (self.events.now(), self.machine(id).sync_time + on_disk);
+        // Work that a slow disk has begun may outlast the fault, and entries may wait for it.
+        if self.machine(id).slow_until > now {
+            self.disturb_until(now + takes);
+        }
+        takes
     }
 
     /// Carries out work at the checkpoints. It happens in one moment, unless the process dies in it.
