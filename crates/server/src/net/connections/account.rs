@@ -166,10 +166,11 @@ impl Account {
         Holder { user: self.state().user.name.clone(), client: self.client }
     }
 
-    /// Returns whether the connection has had no time yet to name its user.
+    /// Returns whether the connection has had no time yet to name its user. A pending call may be its login.
     pub(super) fn is_newcomer(&self) -> bool {
         let is_anonymous = self.state().user.name.is_empty();
-        is_anonymous && (self.opened.elapsed() < NEWCOMER_TIME || !self.has_had_turns.load(Relaxed))
+        let time = if self.held(Resource::Requests) > 0 { FIRST_CALL_TIME } else { NEWCOMER_TIME };
+        is_anonymous && (self.opened.elapsed() < time || !self.has_had_turns.load(Relaxed))
     }
 
     /// Waits for the turns that a newcomer gets on the thread of TLS handshakes, if it needs one, and
