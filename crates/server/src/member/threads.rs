@@ -84,16 +84,14 @@ pub(super) fn start(
         ),
         transport: Transport::new(&service, Arc::clone(&outgoing), inbox.clone(), calls),
     };
-    // Before the first vitals, in which peers would take the default for this member's retention.
-    let _ = inbox.send(declared::event(*service.declared.borrow()).into());
+    declared::send(*service.declared.borrow(), &inbox);
     let node = node.start(listeners.peers, &files)?;
     let accept_tasks =
         serve_early(&control, control_handle, listeners.early_pages, &files, &service)?;
     control.spawn(crate::node::resources::follow(Arc::clone(&service), inbox.clone()));
     control.spawn(Arc::clone(&service).report_following(inbox.clone()));
     control.spawn(crowding::watch(Arc::clone(&service)));
-    control.spawn(declared::forward(Arc::clone(&service), inbox.clone()));
-    control.spawn(declared::watch_join(Arc::clone(&service)));
+    control.spawn(declared::keep_current(Arc::clone(&service), inbox.clone()));
     let running = Running {
         service,
         outgoing,
@@ -179,7 +177,7 @@ fn tick(config: &Config) -> Duration {
     config.heartbeat / TICKS_PER_HEARTBEAT
 }
 
-/// Returns the silence after which a leader is suspected. A raised election timeout asks for patience.
+/// Returns the silence after which a leader is suspected. A raised election timeout has none.
 fn silence_min(election: Duration, heartbeat: Duration) -> Option<Duration> {
     (election <= EARLY_ELECTION_MAX).then(|| SILENCE_MIN.max(heartbeat * 5 / 2))
 }

@@ -24,23 +24,29 @@ pub fn of_config(config: &Config) -> Declared {
     Declared { retention, compaction, ..Declared::default() }
 }
 
-/// Returns the event that tells the node these facts.
-pub fn event(declared: Declared) -> NodeEvent {
-    NodeEvent::Inputs(vec![Input::Declared(declared)])
+/// Tells the node these facts. It needs them before its first vitals, in which peers would take the
+/// default for this member's retention.
+pub fn send(declared: Declared, inbox: &NodeInbox) {
+    let _ = inbox.send(NodeEvent::Inputs(vec![Input::Declared(declared)]).into());
+}
+
+/// Keeps the node's facts current, for as long as the member runs.
+pub async fn keep_current(service: Arc<Shared>, inbox: NodeInbox) {
+    tokio::join!(forward(Arc::clone(&service), inbox), watch_join(service));
 }
 
 /// Passes each change to the node.
-pub async fn forward(service: Arc<Shared>, inbox: NodeInbox) {
+async fn forward(service: Arc<Shared>, inbox: NodeInbox) {
     let mut changes = service.declared.subscribe();
     loop {
-        let _ = inbox.send(event(*changes.borrow_and_update()).into());
+        send(*changes.borrow_and_update(), &inbox);
         let _ = changes.changed().await;
     }
 }
 
 /// Reports members of other clusters at the URLs of `--join`, while this member is alone. Members that
 /// were restored without a common `--initial-cluster` would otherwise all look healthy.
-pub async fn watch_join(service: Arc<Shared>) {
+async fn watch_join(service: Arc<Shared>) {
     let join = service.config.bootstrap.join.iter().flatten().find(|it| it.request.adds);
     let Some(join) = join else { return };
     loop {
