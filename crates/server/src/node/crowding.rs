@@ -1,7 +1,8 @@
 //! Stops the team that fills the store with history or leases, before NOSPACE stops all teams.
 //!
-//! A prefix or a user is refused once it takes [`FREE_FACTOR`] times the free space. Each member decides for its
-//! own clients, so no stored format is involved. It counts the leases that it has granted since its start.
+//! Once all prefixes, or all leases, take [`FREE_FACTOR`] times the free space, the largest teams
+//! are refused. Each member decides for its own clients, so no stored format is involved. It knows
+//! the users of the leases that it has granted since its start.
 
 use crate::base::fair_queue::Holder;
 use crate::base::logging::key_text;
@@ -19,7 +20,7 @@ use tracing::{info, warn};
 
 /// A team may take this many times the free space, so a lone one is stopped at four fifths of the quota.
 const FREE_FACTOR: u64 = 4;
-/// A team is never refused for less than the store divided by this.
+/// No team is refused while all together take less than the store divided by this.
 const SMALL_PART: u64 = 8;
 /// The shortest pause between two counts. A pause also lasts ten times as long as the count before it,
 /// unless a quarter of the free space is used meanwhile.
@@ -75,7 +76,6 @@ impl Crowding {
 
     /// Forgets the leases that have ended, and returns the teams to refuse beside so many free bytes.
     fn count(&self, view: &View, free: u64) -> Refused {
-        let bytes_max = free.saturating_mul(FREE_FACTOR);
         let mut grants = std::mem::take(&mut *self.grants());
         grants.retain(|_, leases| {
             leases.sort_unstable();
@@ -83,21 +83,24 @@ impl Crowding {
             leases.retain(|id| view.lease(*id).is_some());
             !leases.is_empty()
         });
-        // A store that is full for another reason refuses everybody, with etcd's error.
-        let bytes_max = bytes_max.max(view.size() / SMALL_PART);
-        // Other members and earlier starts have granted leases too, perhaps to the same user.
-        let do_leases_crowd = view.lease_count() as u64 * LEASE_OVERHEAD > bytes_max;
-        let has_too_many = |leases: &[LeaseId]| {
-            do_leases_crowd && leases.len() as u64 * LEASE_OVERHEAD > free / SMALL_PART
-        };
-        let users = grants.iter().filter(|it| has_too_many(it.1)).map(|it| it.0.clone()).collect();
+        let bytes = |leases: usize| leases as u64 * LEASE_OVERHEAD;
+        let mut shares = Vec::from_iter(grants.values().map(|leases| bytes(leases.len())));
+        // The leases of other members and earlier starts count as one more team.
+        let unattributed = bytes(view.lease_count()).saturating_sub(shares.iter().sum());
+        shares.push(unattributed);
+        let bytes_max = share_max(&shares, view.size(), free);
+        let users = grants
+            .iter()
+            .filter(|it| bytes(it.1.len()) > bytes_max)
+            .map(|it| it.0.clone())
+            .collect();
         for (user, mut leases) in grants {
             let mut all = self.grants();
             let newer = all.entry(user).or_default();
             leases.append(newer);
             *newer = leases;
         }
-        Refused { prefixes: crowding_prefixes(view, bytes_max), users }
+        Refused { prefixes: crowding_prefixes(view, free), users }
     }
 
     fn publish(&self, refused: Refused, free: u64) {
@@ -125,26 +128,27 @@ impl Crowding {
     }
 }
 
-/// Returns the prefixes with more history than this. That of a small one counts for the quota around it.
-fn crowding_prefixes(view: &View, bytes_max: u64) -> BTreeSet<Bytes> {
+/// Returns the prefixes whose history crowds the store. The empty prefix is no team.
+fn crowding_prefixes(view: &View, free: u64) -> BTreeSet<Bytes> {
     let prefixes = Vec::from_iter(view.quotas().map(|(quota, _)| &quota.prefix));
-    if view.size() <= bytes_max || prefixes.is_empty() {
+    if view.size() / FREE_FACTOR <= free || prefixes.is_empty() {
         return BTreeSet::new();
     }
-    let (mut histories, mut crowding) = (view.history_by_quota(), BTreeSet::new());
-    for (place, prefix) in prefixes.into_iter().enumerate().rev() {
-        let (history, Some((_, shorter))) = (histories[place], prefix.split_last()) else {
-            continue;
-        };
-        if history > bytes_max {
-            crowding.insert(prefix.clone());
-        } else if let Some(outer) =
-            view.quota_of(shorter).filter(|_| history <= view.size() / SMALL_PART)
-        {
-            histories[outer] += history;
-        }
+    let (prefixes, shares): (Vec<&Bytes>, Vec<u64>) =
+        prefixes.into_iter().zip(view.history_by_quota()).filter(|it| !it.0.is_empty()).unzip();
+    let bytes_max = share_max(&shares, view.size(), free);
+    prefixes.into_iter().zip(shares).filter(|it| it.1 > bytes_max).map(|it| it.0.clone()).collect()
+}
+
+/// Returns the bytes above which a team is refused, given the bytes that each team takes.
+fn share_max(shares: &[u64], store_bytes: u64, free: u64) -> u64 {
+    let bound = free.saturating_mul(FREE_FACTOR);
+    // A store that is full for another reason refuses everybody, with etcd's error.
+    if shares.iter().sum::<u64>() <= bound.max(store_bytes / SMALL_PART) {
+        return u64::MAX;
     }
-    crowding
+    // If only the largest team were refused, equally busy teams would fill the store in turns.
+    bound.min(shares.iter().max().map_or(0, |largest| largest / 2))
 }
 
 /// Keeps the refused teams current.
@@ -171,5 +175,36 @@ pub async fn watch(service: Arc<Shared>) {
         while Instant::now() < due && free_in(&service.published.load().view) >= free / 4 * 3 {
             tokio::time::sleep(PAUSE).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn equally_busy_teams_are_stopped_before_the_store_is_full() {
+        for teams in [1, 2, 8, 50] {
+            let (mut shares, mut free) = (vec![0; teams], 1000);
+            for _ in 0..1000 {
+                let bytes_max = share_max(&shares, 1000 - free, free);
+                for share in shares.iter_mut().filter(|it| **it <= bytes_max) {
+                    *share += 1;
+                    free -= 1;
+                }
+            }
+            assert!((150..200).contains(&free), "{teams} teams leave {free}");
+        }
+    }
+
+    #[test]
+    fn second_team_is_refused_only_when_it_crowds_the_remaining_space() {
+        assert!((50..810).contains(&share_max(&[810, 50], 860, 140)));
+        assert!(share_max(&[810, 160], 970, 30) < 160);
+    }
+
+    #[test]
+    fn store_that_is_full_of_live_data_refuses_no_team() {
+        assert_eq!(share_max(&[50, 50], 999, 1), u64::MAX);
     }
 }
