@@ -10,6 +10,9 @@ use raft::{Index, Position, ReadId, Term};
 use std::collections::VecDeque;
 use wire::log::TimeRecord;
 
+/// Maximum number of records that wait to be proposed. A further record replaces the newest.
+const DUE_MAX: usize = 64;
+
 /// The part of time records that is not replicated.
 #[derive(Debug, Default)]
 pub(super) struct TimeRecords {
@@ -21,7 +24,7 @@ pub(super) struct TimeRecords {
     begun: VecDeque<Begun>,
     /// Whether [`TimeRecords::READ`] is in flight.
     is_reading: bool,
-    /// Records that are not proposed yet, as during a transfer of leadership, each with its term.
+    /// Records that wait for disk space or for a transfer of leadership to fail, with their terms.
     due: VecDeque<(Term, TimeRecord)>,
     /// See [`crate::ReadState::dated`].
     pub(super) dated: TimeRecord,
@@ -87,7 +90,6 @@ impl Replica {
         if at <= last.map_or(records.covered, |it| it.at.max(records.covered)) && !has_begun_backup
             || !context.leads(at.term)
             || context.state.feature_level() < FeatureLevel::TIMES
-            || self.space.disk.level() == DiskLevel::Exhausted
         {
             return;
         }
@@ -137,7 +139,10 @@ impl Replica {
             records.cover(at);
             let (revision, archived) = (state.revision().0, self.archiving.archived.0);
             let record = TimeRecord { second, revision, index: at.index.0, archived };
-            records.due.extend((at == state.applied()).then_some((at.term, record)));
+            if at == state.applied() {
+                records.due.truncate(DUE_MAX - 1);
+                records.due.push_back((at.term, record));
+            }
         }
     }
 
@@ -146,6 +151,9 @@ impl Replica {
         let (context, records) = (&mut self.context, &mut self.time_records);
         while let Some((term, record)) = records.due.front() {
             if context.leads(*term) {
+                if self.space.disk.level() == DiskLevel::Exhausted {
+                    return;
+                }
                 let entry = Proposal::new(RequestKind::TimeRecord, record);
                 let entries = vec![entry.encode(context.proposals.next_origin())];
                 let Ok(at) = context.node.propose(entries) else { return };

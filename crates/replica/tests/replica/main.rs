@@ -25,3 +25,4 @@ mod requests;
 mod space;
 mod storage;
 mod sweep;
+mod time_records;
