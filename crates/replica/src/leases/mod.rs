@@ -76,6 +76,8 @@ pub(crate) struct Leases {
     revoking: BTreeMap<LeaseId, usize>,
     /// The leases among them that have expired. While there are any, no others are revoked for that.
     expiring: BTreeSet<LeaseId>,
+    /// Those of a leadership that has ended, with its term. The next leader may commit the entries.
+    expiring_earlier: BTreeSet<(Term, LeaseId)>,
     /// The number of those that have gone so far.
     pub(crate) expired: u64,
     /// The last of them, each with the revision that has deleted its keys, if it had any.
@@ -114,6 +116,7 @@ impl Leases {
             last_following_step: Index(0),
             revoking: BTreeMap::new(),
             expiring: BTreeSet::new(),
+            expiring_earlier: BTreeSet::new(),
             expired: 0,
             last_expired: VecDeque::new(),
             is_expiry_paused: false,
@@ -155,7 +158,7 @@ impl Leases {
     /// Notes that an entry of this term, which revokes a lease, was applied.
     fn note_revoked(&mut self, lease: LeaseId, term: Term, deletion: Option<Revision>) {
         self.times.remove(lease);
-        if self.expiring.remove(&lease) {
+        if self.expiring.remove(&lease) || self.expiring_earlier.remove(&(term, lease)) {
             self.expired += 1;
             self.last_expired.drain(..self.last_expired.len().saturating_sub(LAST_EXPIRED_MAX - 1));
             self.last_expired.push_back((lease, deletion));

@@ -88,6 +88,8 @@ impl Leases {
         if self.leadership == (leader, term) {
             return;
         }
+        self.expiring_earlier.retain(|(term, _)| *term >= context.state.applied().term);
+        self.expiring_earlier.extend(self.expiring.iter().map(|lease| (self.leadership.1, *lease)));
         self.leadership = (leader, term);
         self.held.clear();
         self.granting.clear();

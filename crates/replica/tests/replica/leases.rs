@@ -604,3 +604,21 @@ fn member_that_reaches_only_the_leader_renews_through_it() {
     cluster.tick(20);
     assert_eq!(cluster.reply(renewed), None);
 }
+
+#[test]
+fn expiry_that_the_next_leader_commits_is_reported_by_its_proposer() {
+    let (mut cluster, old) = with_lease(3, 1);
+    cluster.tick(TTL_TICKS - 2);
+    cluster.frozen = cluster.alive().into_iter().filter(|id| *id != old).collect();
+    cluster.tick(2 + LATE_TICKS);
+    cluster.isolate(old);
+    cluster.frozen.clear();
+    cluster.tick(40);
+    assert!(exists(&cluster, old));
+    cluster.cut.clear();
+    cluster.tick(20);
+    for member in cluster.alive() {
+        let reported = cluster.life(member).replica.last_expired().count();
+        assert_eq!(reported, usize::from(member == old));
+    }
+}
