@@ -11,7 +11,7 @@ use crate::support::cluster::{Cluster, Kind, connect};
 use crate::support::command::{assert_prints, client};
 use crate::support::http1::{Http, base64};
 use crate::support::reports::records_until;
-use crate::support::store::{Watch, all_keys, put, puts, until};
+use crate::support::store::{Watch, all_keys, load, put, puts, until};
 use crate::support::teams::{self, PASSWORD, as_root, login, metric, run_as};
 
 #[test]
@@ -113,6 +113,39 @@ fn records_name_the_keys_that_were_really_changed() {
             [null, [delete("brief")], 6],
         ]);
         assert_eq!(json!(found), expected);
+    });
+}
+
+#[test]
+fn cancelled_lock_is_recorded_and_cut_changes_are_counted() {
+    block_on(async {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("audit");
+        let cluster =
+            Cluster::start(Kind::RaftKv, 1, &[&format!("--audit-log={}", path.display())]).await;
+        let [mut http, mut waiter] = [(); 2].map(|()| Http::new(&cluster.endpoints()[0]));
+        for lease in [10, 11] {
+            http.ok("/v3/lease/grant", json!({"ID": lease, "TTL": 600}));
+        }
+        http.ok("/v3/lock/lock", json!({"name": base64("key"), "lease": 10}));
+        waiter.send("POST /v3/lock/lock", json!({"name": base64("key"), "lease": 11}));
+        let connection = connect(&cluster.members[0]);
+        until("the waiter has a key", async || {
+            connection.range(all_keys()).await.unwrap().count == 2
+        })
+        .await;
+        drop(waiter);
+        let records = records_until(&path, "release").await;
+        let release = records.iter().find(|it| it["method"] == "release").unwrap();
+        assert_eq!(release["changes"], json!([{"op": "delete", "key": "key/b"}]));
+        assert!(release["more_changes"].is_null());
+
+        load(&connection, 5000, 0, 11).await;
+        http.ok("/v3/lease/revoke", json!({"ID": 11}));
+        let records = records_until(&path, "LeaseRevoke").await;
+        let cut = records.iter().find(|it| it["more_changes"] == true).unwrap();
+        assert_eq!(cut["changes"].as_array().unwrap().len(), 4096);
+        assert_eq!(cut["change_count"], 5000);
     });
 }
 

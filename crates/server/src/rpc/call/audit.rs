@@ -201,8 +201,10 @@ fn put_effects(line: &mut String, effects: &Effects) {
         listed += 1;
     }
     line.push(']');
-    if effects.has_more || listed < effects.changes.len() {
+    if effects.is_compacted {
         line.push_str(",\"more_changes\":true");
+    } else if listed < effects.count {
+        _ = write!(line, ",\"more_changes\":true,\"change_count\":{}", effects.count);
     }
     line.extend(effects.revision.map(|it| format!(",\"revision\":{it}")));
 }

@@ -15,8 +15,10 @@ pub struct Effects {
     pub(super) revision: Option<i64>,
     /// The changed keys, each with the lease of its put, or `None` for a delete.
     pub(super) changes: Vec<(Bytes, Option<i64>)>,
-    /// Whether there are further changes.
-    pub(super) has_more: bool,
+    /// The number of changes, including those beyond the list.
+    pub(super) count: usize,
+    /// Whether a compaction may have removed changes before they were counted.
+    pub(super) is_compacted: bool,
 }
 
 impl Effects {
@@ -54,13 +56,13 @@ impl Effects {
 
     fn add(&mut self, revision: Revision, view: &View) {
         self.revision.get_or_insert(revision.0);
-        self.has_more |= view.compacted() >= revision.0;
+        self.is_compacted |= view.compacted() >= revision.0;
         let first = view.change(view.address(revision));
         let changes = std::iter::successors(first, |it| view.change(it.next()));
         for change in changes.take_while(|it| it.revision() == revision) {
+            self.count += 1;
             if self.changes.len() == AUDIT_CHANGES_MAX {
-                self.has_more = true;
-                break;
+                continue;
             }
             self.changes.push(match change.change() {
                 Change::Put(kv) => (kv.key, Some(kv.lease.0)),
