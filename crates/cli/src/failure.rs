@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use proto::texts;
 use raft_kv_client::Error;
 
 use crate::moment::Moment;
@@ -118,7 +119,7 @@ impl From<Error> for Failure {
                 ..Failure::error(message)
             },
             Error::Endpoint { .. } | Error::Options { .. } => Failure::arguments(error.to_string()),
-            Error::Refused { message, .. } if message.ends_with("user name is empty") => {
+            Error::Refused { message, .. } if message.ends_with(texts::auth::USER_EMPTY) => {
                 Failure::error(error.to_string())
                     .with_hint("Authentication is enabled; pass --user or a client certificate.")
             }

@@ -105,12 +105,12 @@ impl Error {
 
     /// Returns whether a read or a watch needs a revision that has been compacted.
     pub fn is_compacted(&self) -> bool {
-        self.code() == Code::OutOfRange && self.message().ends_with("has been compacted")
+        self.code() == Code::OutOfRange && self.message().ends_with(texts::COMPACTED_END)
     }
 
     /// Returns whether the request names a lease that has expired, was revoked or never existed.
     pub fn is_lease_not_found(&self) -> bool {
-        self.code() == Code::NotFound && self.message().contains("lease not found")
+        self.code() == Code::NotFound && self.message().contains(texts::LEASE_NOT_FOUND_PART)
     }
 
     /// Returns whether a write was refused because the store or a member's disk is full.

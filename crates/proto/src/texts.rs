@@ -36,3 +36,37 @@ pub const UNHEALTHY_CLUSTER: &str = "etcdserver: unhealthy cluster";
 /// A change of members would leave too few started ones.
 pub const NOT_ENOUGH_STARTED: &str =
     "etcdserver: re-configuration failed due to not enough started members";
+/// The end of [`COMPACTED`], which etcd also sends without its prefix.
+pub const COMPACTED_END: &str = "has been compacted";
+/// The part that [`LEASE_NOT_FOUND`] shares with the error of etcd's lessor.
+pub const LEASE_NOT_FOUND_PART: &str = "lease not found";
+/// The end of the error for a revision that does not exist yet.
+pub const FUTURE_REVISION_END: &str = "is a future revision";
+/// A request has waited too long in etcd, which may send this with the code `Unknown`.
+pub const DEADLINE_EXCEEDED: &str = "context deadline exceeded";
+/// The beginning of etcd's errors for a request that no quorum has served.
+pub const TIMED_OUT: &str = "etcdserver: request timed out";
+
+/// The errors of authentication. Each reason follows one of the two prefixes.
+pub mod auth {
+    /// The usual prefix.
+    pub const SERVER_PREFIX: &str = "etcdserver: ";
+    /// The prefix if etcd passes an error of its auth store on unconverted.
+    pub const STORE_PREFIX: &str = "auth: ";
+    /// A login is needless.
+    pub const NOT_ENABLED: &str = "authentication is not enabled";
+    /// A login has a wrong name or password.
+    pub const FAILED: &str = "authentication failed, invalid user ID or password";
+    /// A token is malformed, forged or has ended.
+    pub const INVALID_TOKEN: &str = "invalid auth token";
+    /// A token is older than a change of users or roles.
+    pub const OLD_REVISION: &str = "revision of auth store is old";
+    /// A request has no identity.
+    pub const USER_EMPTY: &str = "user name is empty";
+    /// A request names an unknown user.
+    pub const USER_NOT_FOUND: &str = "user name not found";
+    /// The same, after [`STORE_PREFIX`].
+    pub const STORE_USER_NOT_FOUND: &str = "user not found";
+    /// The user lacks a permission.
+    pub const DENIED: &str = "permission denied";
+}

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use prost::Message;
 use proto::authpb::{self, permission};
 use proto::etcdserverpb as pb;
+use proto::texts::auth::NOT_ENABLED;
 use replica::{Action, Actor, Auth, AuthRefusal, Input, Permission, ROOT, Reply, RequestKind};
 use std::sync::Arc;
 use tonic::Status;
@@ -192,7 +193,7 @@ impl Served {
         request: pb::AuthenticateRequest,
     ) -> Result<pb::AuthenticateResponse, Status> {
         if !auth.is_enabled() {
-            return Err(Status::failed_precondition("etcdserver: authentication is not enabled"));
+            return Err(Status::failed_precondition(format!("etcdserver: {NOT_ENABLED}")));
         }
         let pb::AuthenticateRequest { name, password } = request;
         let user = auth.user(name.as_bytes()).ok_or_else(status::authentication_failed)?;

@@ -13,6 +13,7 @@ use crate::rpc::auth::TOKEN_SEPARATOR;
 use crate::rpc::call::{self, Caller, status};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue};
+use proto::texts;
 use replica::{Auth, AuthRefusal};
 use std::mem::discriminant;
 use std::sync::Arc;
@@ -119,7 +120,7 @@ impl Relayed {
     pub(super) fn explained(&self, status: Status) -> Status {
         let is_invalid =
             matches!(&self.sent, Credentials::Token(Some(token)) if *token == INVALID_TOKEN);
-        if is_invalid && status.message().ends_with("invalid auth token") {
+        if is_invalid && status.message().ends_with(texts::auth::INVALID_TOKEN) {
             status::denied(AuthRefusal::UserEmpty)
         } else {
             status

@@ -21,6 +21,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
+use proto::texts;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
@@ -250,7 +251,7 @@ impl Stream<'_> {
         let mut piece = next_events(len, source, &budget).await?;
         let mut head: pb::WatchResponse = decode(piece.fields.clone())?;
         // The relay's own token has expired, and the client has none to renew.
-        let is_of_token = ["invalid auth token", "revision of auth store is old"];
+        let is_of_token = [texts::auth::INVALID_TOKEN, texts::auth::OLD_REVISION];
         if credentials.is_as_root() && is_of_token.iter().any(|it| head.cancel_reason.contains(it))
         {
             return Err(outdated());

@@ -91,10 +91,10 @@ pub fn failed(reply: &Reply, kind: Access) -> Status {
 pub fn denied(refusal: AuthRefusal) -> Status {
     use Code::{FailedPrecondition, InvalidArgument, PermissionDenied};
     let (code, text) = match refusal {
-        AuthRefusal::UserEmpty => (InvalidArgument, "user name is empty"),
-        AuthRefusal::Denied => (PermissionDenied, "permission denied"),
-        AuthRefusal::Outdated => (InvalidArgument, "revision of auth store is old"),
-        AuthRefusal::UserNotFound => (FailedPrecondition, "user name not found"),
+        AuthRefusal::UserEmpty => (InvalidArgument, texts::auth::USER_EMPTY),
+        AuthRefusal::Denied => (PermissionDenied, texts::auth::DENIED),
+        AuthRefusal::Outdated => (InvalidArgument, texts::auth::OLD_REVISION),
+        AuthRefusal::UserNotFound => (FailedPrecondition, texts::auth::USER_NOT_FOUND),
         AuthRefusal::UserExists => (FailedPrecondition, "user name already exists"),
         AuthRefusal::RoleEmpty => (InvalidArgument, "role name is empty"),
         AuthRefusal::RoleNotFound => (FailedPrecondition, "role name not found"),
@@ -132,12 +132,12 @@ pub fn is_own(text: &str) -> bool {
 
 /// The error for a token that is malformed, forged or has ended. Clients then log in again.
 pub fn invalid_token() -> Status {
-    Status::unauthenticated("etcdserver: invalid auth token")
+    Status::unauthenticated(format!("etcdserver: {}", texts::auth::INVALID_TOKEN))
 }
 
 /// The error for a wrong name or password.
 pub fn authentication_failed() -> Status {
-    Status::invalid_argument("etcdserver: authentication failed, invalid user ID or password")
+    Status::invalid_argument(format!("etcdserver: {}", texts::auth::FAILED))
 }
 
 /// Returns the status of a call at a member that is far behind. Nothing was done.

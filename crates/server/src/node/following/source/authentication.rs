@@ -8,6 +8,7 @@ use follow::{Connection as _, Kind, Source};
 use http::{HeaderMap, HeaderValue};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
+use proto::texts;
 use std::time::Duration;
 use tonic::{Code, Status};
 
@@ -68,7 +69,7 @@ async fn ignores_tokens(source: &SourceConnection) -> Result<bool, Status> {
 async fn checks_logins(source: &SourceConnection) -> Result<bool, Status> {
     let call = ("/etcdserverpb.Auth/Authenticate", HeaderMap::new());
     match source.request(call, &Credentials::Token(None), (&[], false)).await {
-        Err(status) if status.message().ends_with("authentication is not enabled") => Ok(false),
+        Err(status) if status.message().ends_with(texts::auth::NOT_ENABLED) => Ok(false),
         Err(status) if status.message() == status::authentication_failed().message() => Ok(true),
         responses => responses.map(|_| true),
     }

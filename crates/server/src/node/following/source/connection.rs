@@ -13,6 +13,7 @@ use h2::client::{ResponseFuture, SendRequest};
 use http::{HeaderMap, HeaderValue, Request};
 use prost::Message as _;
 use proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse, RangeRequest, RangeResponse};
+use proto::texts;
 use raft_kv_client::HandshakeFailure;
 use replica::AuthRefusal;
 use std::future::poll_fn;
@@ -197,7 +198,7 @@ impl SourceConnection {
         let call = ("/etcdserverpb.Auth/Authenticate", HeaderMap::new());
         let token =
             match self.request_once(call, &Credentials::Token(None), (&request, false)).await {
-                Err(status) if status.message().ends_with("authentication is not enabled") => None,
+                Err(status) if status.message().ends_with(texts::auth::NOT_ENABLED) => None,
                 responses => {
                     let AuthenticateResponse { token, .. } = decode(responses?.only().await?)?;
                     HeaderValue::try_from(token).ok()
@@ -234,7 +235,7 @@ fn wants_login(status: &Status) -> bool {
     let wrong_user = [AuthRefusal::Denied, AuthRefusal::UserNotFound].map(status::denied);
     status::is_denial(status) || wrong_user.iter().any(|it| status.message().ends_with(it.message()))
         // etcd's Maintenance service passes the errors of its auth store on unconverted.
-        || status.message().starts_with("auth: ")
+        || status.message().starts_with(texts::auth::STORE_PREFIX)
 }
 
 fn framed(message: &[u8]) -> Bytes {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use follow::{Connection as _, Source};
 use http::HeaderMap;
 use prost::Message;
+use proto::texts;
 use proto::{authpb, etcdserverpb as pb};
 use replica::{Auth, AuthRefusal, EtcdAuth, ROOT};
 use std::collections::HashMap;
@@ -132,12 +133,12 @@ pub async fn require_root(
         return Ok(());
     };
     // Older releases of etcd pass the errors of their auth store on unconverted.
-    Err(match status.message() {
-        text if text.ends_with("is a future revision") => return Ok(()),
-        "auth: permission denied" => status::denied(AuthRefusal::Denied),
-        "auth: user name is empty" => status::denied(AuthRefusal::UserEmpty),
-        "auth: user not found" => status::denied(AuthRefusal::UserNotFound),
-        "auth: invalid auth token" => status::invalid_token(),
+    Err(match status.message().strip_prefix(texts::auth::STORE_PREFIX) {
+        _ if status.message().ends_with(texts::FUTURE_REVISION_END) => return Ok(()),
+        Some(texts::auth::DENIED) => status::denied(AuthRefusal::Denied),
+        Some(texts::auth::USER_EMPTY) => status::denied(AuthRefusal::UserEmpty),
+        Some(texts::auth::STORE_USER_NOT_FOUND) => status::denied(AuthRefusal::UserNotFound),
+        Some(texts::auth::INVALID_TOKEN) => status::invalid_token(),
         _ => status,
     })
 }
