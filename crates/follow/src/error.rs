@@ -1,5 +1,6 @@
 //! The reasons why following or an operation stops.
 
+use proto::texts::{self, auth};
 use std::fmt;
 use std::sync::Arc;
 use tonic::{Code, Status};
@@ -62,13 +63,22 @@ impl Error {
 
     /// Converts the failure of a call at the source.
     pub fn of_source(status: Status) -> Error {
+        let text = status.message();
         // etcd reports some denials with other codes.
         let is_denied = matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated)
-            || ["etcdserver: user name", "etcdserver: authentication failed", "auth: "]
-                .iter()
-                .any(|text| status.message().starts_with(text));
-        let is_refused = status.code() == Code::ResourceExhausted
-            || std::error::Error::source(&status).is_some_and(|it| it.is::<Refusal>());
+            || text.starts_with(auth::STORE_PREFIX)
+            || matches!(
+                text.strip_prefix(auth::SERVER_PREFIX),
+                Some(auth::USER_EMPTY | auth::USER_NOT_FOUND | auth::FAILED)
+            );
+        // Silence permits a promotion without a fence, so an unknown error counts as a response.
+        let is_outage =
+            matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled)
+                || [texts::NO_LEADER, texts::TIMED_OUT, texts::DEADLINE_EXCEEDED]
+                    .iter()
+                    .any(|it| text.starts_with(it));
+        let is_refused =
+            !is_outage || std::error::Error::source(&status).is_some_and(|it| it.is::<Refusal>());
         let (cause, action) = match (is_denied, is_refused) {
             (true, _) => (
                 Cause::Denied,
@@ -77,7 +87,7 @@ impl Error {
             (_, true) => (Cause::Refused, ""),
             _ => (Cause::NoResponse, ""),
         };
-        Error::Source(cause, format!("a call at the source failed: {}{action}", status.message()))
+        Error::Source(cause, format!("a call at the source failed: {text}{action}"))
     }
 
     /// Returns the cause, if a connection or a call at the source has failed.
@@ -149,3 +159,24 @@ impl fmt::Display for Refusal {
 }
 
 impl std::error::Error for Refusal {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_outage_counts_as_no_response() {
+        for (status, cause) in [
+            (Status::unavailable("connection refused"), Cause::NoResponse),
+            (Status::unknown("context deadline exceeded"), Cause::NoResponse),
+            (Status::invalid_argument("etcdserver: user name is empty"), Cause::Denied),
+            (Status::unknown("auth: user not found"), Cause::Denied),
+            (Status::invalid_argument("a reworded denial"), Cause::Refused),
+            (Status::unknown("a reworded denial"), Cause::Refused),
+            (refusal("it was closed"), Cause::Refused),
+        ] {
+            let error = Error::of_source(status);
+            assert_eq!(error.cause(), Some(cause), "{error}");
+        }
+    }
+}
