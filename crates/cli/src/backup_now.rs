@@ -10,6 +10,7 @@ use crate::arguments::Global;
 use crate::backup_status::{OFF, describe_state, find_leader, is_json, state_as_json};
 use crate::failure::Failure;
 use crate::json;
+use crate::observers::Shared;
 use crate::progress::Progress;
 use crate::session::Session;
 
@@ -21,7 +22,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Has the leader upload a full base, and waits until it can be restored.
 pub fn backup_now(global: &Global) -> ExitCode {
-    let done = crate::in_session(global, async |session| {
+    let done = crate::in_session_sharing(Some(Shared::Members), global, async |session| {
         let is_json = is_json(session.format)?;
         let (history, base) = take_base(session).await?;
         session.print(match is_json {

@@ -14,6 +14,7 @@ use crate::environment::Environment;
 use crate::failure::Failure;
 use crate::json::{self, Object};
 use crate::moment::local_time;
+use crate::observers::Shared;
 use crate::session::{self, Session};
 use crate::stdio::print_error;
 
@@ -29,9 +30,8 @@ pub(crate) const OFF: &str =
 /// Prints the state of continuous backup. Fails unless the newest state can be restored, and every
 /// member that responds could continue the backup.
 pub fn backup_status(global: &Global) -> ExitCode {
-    let shown = crate::in_session(global, async |session| {
+    let shown = crate::in_session_sharing(Some(Shared::Members), global, async |session| {
         let is_json = is_json(session.format)?;
-        crate::observers::require_one_cluster(session, &session.endpoints).await?;
         let (leader, mut status, coverage) = settled_status(session).await?;
         if status.state() == State::Running {
             status.error =

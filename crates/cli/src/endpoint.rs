@@ -8,7 +8,7 @@ use raft_kv_client::{Client, Code, Error, Txn};
 use crate::answer::{Answer, Format, Health};
 use crate::arguments::{Endpoint, Endpoints, HashKv};
 use crate::failure::Failure;
-use crate::observers::report_of;
+use crate::observers::{Shared, report_of, require_one_cluster};
 use crate::session::Session;
 use crate::stdio::print_error;
 
@@ -19,15 +19,23 @@ pub(crate) async fn run(session: &Session, command: Endpoint) -> Result<(), Fail
             let status = async |client: Client| client.status().await;
             let (list, error) = ask_each(session, &which, "status", status).await?;
             session.print(Answer::Status(&list).render(session.style())?)?;
+            require_same_keys(session, &list).await?;
             error.map_or(Ok(()), |_| Err(Failure::error("")))
         }
         Endpoint::Hashkv(HashKv { endpoints, rev }) => {
             let hash = async |client: Client| client.hash_kv(rev).await;
             let (list, error) = ask_each(session, &endpoints, "hash", hash).await?;
             session.print(Answer::Hashes(&list).render(session.style())?)?;
+            require_same_keys(session, &list).await?;
             error.map_or(Ok(()), |error| Err(Failure::from(error)))
         }
     }
+}
+
+/// Fails if the endpoints of these responses serve the keys of different clusters.
+async fn require_same_keys<T>(session: &Session, list: &[(String, T)]) -> Result<(), Failure> {
+    let responding = Vec::from_iter(list.iter().map(|(endpoint, _)| endpoint.clone()));
+    require_one_cluster(session, &responding, Shared::Keys).await
 }
 
 pub(crate) async fn endpoints(

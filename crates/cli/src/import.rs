@@ -1,6 +1,6 @@
 //! The command `import`, which writes the keys of an exported file.
 //!
-//! It checks the whole file before it contacts the cluster, so an invalid file changes nothing.
+//! It checks the whole file before it writes a key, so an invalid file changes nothing.
 
 mod key_file;
 mod plan;

@@ -89,6 +89,7 @@ pub use file_report::{FileReport, report_on_file};
 pub use follow::{FollowCommand, follow};
 pub use import::{Import, import};
 pub use moment::{Moment, local_time, parse_time};
+use observers::Shared;
 pub use progress::Progress;
 use session::Session;
 pub use sharing::quota;
@@ -122,7 +123,7 @@ fn dispatch(command: Command, global: &Global, mut program: clap::Command) -> Re
         return print(text)
             .map_err(|error| Failure::error(format!("cannot write to standard output: {error}")));
     }
-    in_session(global, async |session| match command {
+    in_session_sharing(shared_by(&command), global, async |session| match command {
         Command::Put(put) => keys::put(session, put).await,
         Command::Get(get) => keys::get(session, get).await,
         Command::Del(del) => keys::del(session, del).await,
@@ -148,8 +149,39 @@ fn dispatch(command: Command, global: &Global, mut program: clap::Command) -> Re
     })
 }
 
-/// Runs a command that talks to a cluster, in a runtime of its own.
+/// Returns the property that is compared between the endpoints before a command runs.
+fn shared_by(command: &Command) -> Option<Shared> {
+    match command {
+        // An endpoint that is down must not delay the requests of applications.
+        Command::Put(_)
+        | Command::Get(_)
+        | Command::Del(_)
+        | Command::Txn(_)
+        | Command::Watch(_)
+        | Command::Lease(_)
+        | Command::Lock(_)
+        | Command::Elect(_) => None,
+        // These compare after printing, because their output shows which endpoint is wrong.
+        Command::Endpoint(_) => None,
+        Command::Member(arguments::MemberCommand::List { .. }) => Some(Shared::Keys),
+        Command::Member(_) | Command::MoveLeader { .. } | Command::Downgrade(_) => {
+            Some(Shared::Members)
+        }
+        _ => Some(Shared::Keys),
+    }
+}
+
+/// Runs a command whose endpoints must serve the same keys.
 fn in_session(
+    global: &Global,
+    command: impl AsyncFnOnce(&Session) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    in_session_sharing(Some(Shared::Keys), global, command)
+}
+
+/// Runs a command that talks to a cluster, in a runtime of its own.
+fn in_session_sharing(
+    shared: Option<Shared>,
     global: &Global,
     command: impl AsyncFnOnce(&Session) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
@@ -159,6 +191,9 @@ fn in_session(
         .map_err(|error| Failure::error(format!("cannot start the async runtime: {error}")))?;
     runtime.block_on(async {
         let session = Session::new(global)?;
+        if let Some(shared) = shared {
+            observers::require_one_cluster(&session, &session.endpoints, shared).await?;
+        }
         let result = command(&session).await;
         result.map_err(|failure| if session.uses_tls() { failure } else { failure.suggest_tls() })
     })

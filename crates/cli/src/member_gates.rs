@@ -9,7 +9,7 @@ use raft_kv_client::{Code, Error};
 
 use crate::failure::Failure;
 use crate::member_status::{Row, has_caught_up, problem_of};
-use crate::observers::{Observers, has_quorum, require_one_cluster, sees_all};
+use crate::observers::{Observers, Shared, has_quorum, require_one_cluster, sees_all};
 use crate::session::Session;
 use crate::stdio::print_error;
 
@@ -21,8 +21,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Succeeds if the other members can elect a leader and commit without this one.
 pub(crate) async fn can_stop(session: &Session, name: &str, reserves: bool) -> Result<(), Failure> {
     let suffices = |report: &HealthReport| named(report, name).is_ok_and(|it| it.can_stop);
-    let (client, Some(mut report)) = Observers::new(session).await?.ask(true, suffices).await?
-    else {
+    let (client, Some(mut report)) = Observers::new(session)?.ask(true, suffices).await? else {
         return Err(Failure::error(
             "no endpoint reports the cluster's health; upgrade the members, and until then use \
              `raft-kv member wait` for each of the others",
@@ -71,7 +70,7 @@ fn named<'a>(report: &'a HealthReport, given: &str) -> Result<&'a MemberHealth, 
 
 /// Prints the progress of a member whenever it changes, until the member has caught up and is healthy.
 pub(crate) async fn wait(session: &Session, name: &str) -> Result<(), Failure> {
-    let observers = Observers::new(session).await?;
+    let observers = Observers::new(session)?;
     let (mut printed, mut heard, mut was_gone) = (String::new(), Instant::now(), false);
     while heard.elapsed() < ABSENCE_TIMEOUT {
         let (line, is_done) = match look(&observers, name, &mut was_gone).await {
@@ -99,7 +98,7 @@ pub(crate) async fn wait(session: &Session, name: &str) -> Result<(), Failure> {
         }
         if is_done {
             // An endpoint may have been down at the beginning.
-            return require_one_cluster(session, &session.endpoints).await;
+            return require_one_cluster(session, &session.endpoints, Shared::Members).await;
         }
     }
     Err(Failure::error(format!(

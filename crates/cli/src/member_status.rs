@@ -12,7 +12,7 @@ use crate::stdio::print_error;
 use crate::table::{Table, size};
 
 pub(crate) async fn show(session: &Session) -> Result<(), Failure> {
-    let (client, _) = Observers::new(session).await?.ask(false, sees_all).await?;
+    let (client, _) = Observers::new(session)?.ask(false, sees_all).await?;
     let status = client.member_status().await?;
     let report = report_of(&client, false).await?;
     let rows = status.members.iter().map(|status| Row { status, report: report.as_ref() });

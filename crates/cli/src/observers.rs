@@ -3,17 +3,23 @@
 //! A member that is cut off responds too, and sees nothing but failures. So all endpoints are asked.
 
 use proto::members::HealthReport;
-use raft_kv_client::{Client, Code, Error};
+use raft_kv_client::{Client, Code, Error, Txn};
 use std::collections::BTreeMap;
-use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::failure::Failure;
 use crate::session::Session;
+use crate::stdio::print_error;
 
-/// The time for which a command waits for the cluster id of an endpoint, which may be down.
-const IDENTITY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The property that the endpoints of a command must share.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Shared {
+    /// The keys, which a relay shares with its source.
+    Keys,
+    /// The list of members. A relay has its own.
+    Members,
+}
 
 /// A client of each endpoint.
 pub(crate) struct Observers(Vec<Client>);
@@ -22,9 +28,7 @@ pub(crate) struct Observers(Vec<Client>);
 pub(crate) type View = (Client, Option<HealthReport>);
 
 impl Observers {
-    /// Fails if the endpoints belong to different clusters.
-    pub(crate) async fn new(session: &Session) -> Result<Observers, Failure> {
-        require_one_cluster(session, &session.endpoints).await?;
+    pub(crate) fn new(session: &Session) -> Result<Observers, Failure> {
         let clients = session.endpoints.iter().map(|endpoint| session.client_of(endpoint));
         Ok(Observers(clients.collect::<Result<_, _>>()?))
     }
@@ -61,21 +65,53 @@ impl Observers {
     }
 }
 
-/// Fails if the endpoints that respond soon belong to different clusters. One of them could otherwise
-/// vouch for the health of the other.
+/// Fails if the endpoints that respond belong to different clusters. A command would otherwise act
+/// on the cluster that responds first.
 pub(crate) async fn require_one_cluster(
     session: &Session,
     endpoints: &[String],
+    shared: Shared,
 ) -> Result<(), Failure> {
-    let mut calls = JoinSet::new();
+    // The members' own ids come first, because they need no quorum.
+    let ids = cluster_ids(session, endpoints, Shared::Members).await?;
+    let result = require_same_ids(ids.iter().cloned());
+    if result.is_ok() || shared == Shared::Members {
+        return result;
+    }
+    let responding = Vec::from_iter(ids.into_iter().map(|(_, endpoint)| endpoint));
+    require_same_ids(cluster_ids(session, &responding, Shared::Keys).await?.into_iter())
+}
+
+/// Returns the cluster ids of several endpoints, and warns of endpoints that are too slow.
+async fn cluster_ids(
+    session: &Session,
+    endpoints: &[String],
+    shared: Shared,
+) -> Result<Vec<(u64, String)>, Failure> {
+    let (mut calls, mut ids, limit) = (JoinSet::new(), Vec::new(), session.dial_timeout());
     for endpoint in endpoints.iter().filter(|_| endpoints.len() > 1) {
         let (client, endpoint) = (session.client_of(endpoint)?, endpoint.clone());
-        calls.spawn(async move {
-            let list = timeout(IDENTITY_TIMEOUT, client.member_list(false)).await.ok()?.ok()?;
-            Some((list.header?.cluster_id, endpoint))
-        });
+        let header = async move {
+            match shared {
+                Shared::Members => client.member_list(false).await.map(|it| it.header),
+                // A relay forwards this to its source, and it needs no permission.
+                Shared::Keys => client.txn(Txn::new()).await.map(|it| it.header),
+            }
+        };
+        calls.spawn(async move { (timeout(limit, header).await, endpoint) });
     }
-    require_same_ids(calls.join_all().await.into_iter().flatten())
+    for (result, endpoint) in calls.join_all().await {
+        match result {
+            Ok(Ok(header)) => ids.extend(header.map(|it| (it.cluster_id, endpoint))),
+            // The command itself skips a closed port, and reports a refusal.
+            Ok(Err(_)) if shared == Shared::Members => {}
+            _ => print_error(format_args!(
+                "Warning: cannot check that {endpoint} belongs to the same cluster as the other \
+                 endpoints; if it is only slow, raise --dial-timeout."
+            )),
+        }
+    }
+    Ok(ids)
 }
 
 /// Fails if these endpoints have different cluster ids.

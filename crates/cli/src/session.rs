@@ -72,6 +72,11 @@ impl Session {
         Style { format: self.format, hex: self.hex, value_only: false }
     }
 
+    /// The value of `--dial-timeout`.
+    pub(crate) fn dial_timeout(&self) -> Duration {
+        self.options.connect_timeout
+    }
+
     /// Creates a client of all endpoints.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         Ok(Client::with_options(&self.endpoints, self.options.clone())?)

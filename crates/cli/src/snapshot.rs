@@ -40,7 +40,7 @@ pub struct PartFile {
 
 /// Saves a snapshot of the only endpoint, and returns the exit code that etcdctl would have.
 pub fn save_snapshot(path: &Path, global: &Global) -> ExitCode {
-    let saved = crate::in_session(global, async |session| {
+    let saved = crate::in_session_sharing(None, global, async |session| {
         let mut signals = Signals::catch()?;
         // As in etcdctl, only the flag limits the whole download.
         let limit = global.command_timeout.unwrap_or(Duration::MAX);

@@ -164,5 +164,7 @@ fn health_compares_the_clusters_for_a_user_who_may_not_read_its_key() {
         standby.succeeds("follow relay on").await;
         until("the relay counts as its source", async || run(&[], &words).await.status.success())
             .await;
+        let listed = run(&[], &format!("{flags} member list")).await;
+        assert!(listed.status.success(), "{listed:?}");
     });
 }

@@ -78,6 +78,14 @@ fn separate_clusters_are_reported_by_their_join_and_by_commands() {
             "member wait m1",
             "member can-stop m1",
             "backup status",
+            "backup now",
+            "endpoint status",
+            "endpoint hashkv",
+            "member list",
+            "member remove m1",
+            "compaction 1",
+            "export key",
+            "role add team",
         ] {
             let output = run(&[], &format!("--endpoints={both} {words}")).await;
             assert_prints(&output, false, &["belong to different clusters"]);
