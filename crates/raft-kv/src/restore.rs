@@ -71,6 +71,26 @@ impl Target {
             flags.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?)));
         Ok(CheckedTarget { member: RestoreTarget::new(flags.collect())?, bump })
     }
+
+    /// Lets only one of the old members, which had these `names`, become a cluster of its own
+    /// without `--initial-cluster`. It is the first by name, which scripts and the chart restore
+    /// before the others join it.
+    ///
+    /// # Errors
+    /// When this is another of those members.
+    pub fn refuse_split(&self, names: &[String]) -> Result<(), String> {
+        let Target { name, initial_cluster, .. } = self;
+        let first = names.iter().min_by_key(|it| (it.as_str() != "default", it.as_str()));
+        if initial_cluster.is_some() || !names.contains(name) || first == Some(name) {
+            return Ok(());
+        }
+        Err(format!(
+            "the backup is of a cluster with the members {}, but {name} would become a separate \
+             cluster. Restore every member with the same --initial-cluster, including any that is \
+             already restored. For a cluster of one member, list only {name} in that flag",
+            names.join(", ")
+        ))
+    }
 }
 
 impl CheckedTarget {

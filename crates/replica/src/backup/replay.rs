@@ -134,6 +134,12 @@ impl Replay {
         view.retry_lost(&[self.lost.clone(), view.cache().inherited()].concat())
     }
 
+    /// Returns the names of the members that have ever started.
+    pub fn member_names(&self) -> Vec<String> {
+        let members = self.state.member_list();
+        members.all.iter().map(|it| it.name.clone()).filter(|name| !name.is_empty()).collect()
+    }
+
     /// Returns the time records up to the last applied entry, including those of expired states.
     pub fn times(&self) -> Times {
         self.state.cluster().times.clone()

@@ -10,7 +10,7 @@ use super::replace_leader;
 use crate::support::archive::{Archive, until_archived};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member, connect, wait_until_member_serves};
-use crate::support::command::{Run as _, client, raft_kv, stdout};
+use crate::support::command::{Run as _, assert_prints, client, raft_kv, run, stdout};
 use crate::support::store::{all_keys, put, until};
 
 /// Replaces the data directory of a member with `raft-kv WORDS`, and starts the member.
@@ -54,6 +54,13 @@ fn term_rises_with_each_restore_of_a_snapshot_or_an_archive() {
         let history = Archive::in_directory(folder.path()).histories().await.remove(0);
         let newest =
             format!("backup restore {url} --history={}", history["name"].as_str().unwrap());
+        for (name, succeeds, text) in
+            [("m1", true, "one member"), ("m2", false, "separate cluster")]
+        {
+            let alone = cluster.members[0].folder.join(format!("{name}-alone"));
+            let words = format!("{newest} --name={name} --data-dir={}", alone.display());
+            assert_prints(&run(&[], &words).await, succeeds, &[text]);
+        }
         for words in [&newest, &format!("{newest} --to-revision=1"), &snapshot, &snapshot] {
             replace_leader(&mut cluster).await;
             let before = id_and_term(&mut cluster.members[0]).await;
