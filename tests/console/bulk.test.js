@@ -69,6 +69,7 @@ test("import of an invalid, forbidden or oversized file changes nothing", async 
     ['{"key":"Yg==","vaule":""}]}', /line 3.*unknown field "vaule"/],
     ['{"key":"Yg==","key":"Yg=="}]}', /line 3.*appears twice/],
     ['{"key":"YQ=="}]}', /line 3.*also at line 2/],
+    ['{"key":"Yg==","value":"6379"}]}', /line 3.*would become binary/],
     ["{}]}", /line 3.*missing or empty/],
     ["]}", /line 3.*expected a value/],
     ['{"key":"Yg=="}', /line 3.*ends too early/],

@@ -64,6 +64,9 @@ pub fn import(options: &Import, global: &Global) -> ExitCode {
         }
         let file = options.read()?;
         file.warnings().for_each(|warning| print_error(format_args!("Warning: {warning}.")));
+        if let Some(entry) = file.entries.iter().find(|it| it.looks_typed && !options.binary) {
+            print_error(format_args!("Warning: {}.", entry.mistake()));
+        }
         if file.lacks_values() && options.overwrite && options.yes && !options.dry_run {
             return Err(Failure::error(
                 "--overwrite would empty the current values; export the keys with their values, \

@@ -34,7 +34,7 @@ pub(super) struct Entry {
     pub(super) value: Bytes,
     pub(super) had_lease: bool,
     /// Whether the key or the value seems to be text in the place of base64, such as `6379` or `true`.
-    looks_typed: bool,
+    pub(super) looks_typed: bool,
     /// Whether the value does.
     pub(super) has_typed_value: bool,
     /// The entry's position in the text, in bytes.
@@ -46,7 +46,7 @@ impl Entry {
     pub(super) fn mistake(&self) -> String {
         format!(
             "keys and values are in base64, so this would write {} = {}. To type text, edit the \
-             output of `export --readable`; to write these bytes, add --binary",
+             output of `export --readable`; if you mean these bytes, add --binary",
             go_values::quote(&self.key),
             go_values::quote(&self.value)
         )
@@ -99,9 +99,11 @@ fn is_typed(base64: &str, bytes: &[u8]) -> bool {
     let all = |is_letter: fn(&u8) -> bool| {
         base64.bytes().all(|it| it.is_ascii_digit() || it == b'/' || is_letter(&it))
     };
+    let rest = base64.strip_prefix(|it: char| it.is_ascii_uppercase());
+    let is_capitalized = rest.is_some_and(|rest| rest.bytes().all(|it| it.is_ascii_lowercase()));
     match str::from_utf8(bytes) {
         Ok(text) => !text.is_ascii() && all(|_| false),
-        Err(_) => all(u8::is_ascii_lowercase) || all(u8::is_ascii_uppercase),
+        Err(_) => is_capitalized || all(u8::is_ascii_lowercase) || all(u8::is_ascii_uppercase),
     }
 }
 
@@ -321,9 +323,15 @@ mod tests {
         for text in [r#"{"code":11,"message":"compacted"}"#, r#"{"Key":"YQ==","Value":"Yg=="}"#] {
             assert!(KeyFile::parse(text).is_err(), "{text}");
         }
-        for (value, is_typed) in
-            [("3600", true), ("INFO", true), ("db01", true), ("w6k=", false), ("eHl6", false)]
-        {
+        for (value, is_typed) in [
+            ("3600", true),
+            ("INFO", true),
+            ("True", true),
+            ("None", true),
+            ("db01", true),
+            ("w6k=", false),
+            ("eHl6", false),
+        ] {
             let file = KeyFile::parse(&format!(r#"{{"key":"YQ==","value":"{value}"}}"#)).unwrap();
             assert_eq!(file.mistyped().is_some(), is_typed, "{value}");
         }

@@ -78,8 +78,13 @@ export function pieces(bytes, kept = "") {
  * @param {Bytes} bytes
  */
 export function isText(bytes) {
+  return isUtf8(bytes) && !/[^\P{Cc}\t\r\n]/u.test(toText(bytes));
+}
+
+/** @param {Bytes} bytes */
+export function isUtf8(bytes) {
   for (const [, valid] of bytes.matchAll(SEQUENCE)) if (!valid) return false;
-  return !/[^\P{Cc}\t\r\n]/u.test(toText(bytes));
+  return true;
 }
 
 /** Returns the form of a key for links and input fields. @param {Bytes} key */

@@ -1,6 +1,7 @@
 // Parses a range response in JSON, as an export, the gateway and `get -w json` write it.
-// `crates/cli/src/import/key_file.rs` has the same rules.
+// `crates/cli/src/import/key_file.rs` reads more forms.
 
+import { isUtf8 } from "./bytes.js";
 import { JsonSource } from "./json-source.js";
 
 /** @import { Bytes } from "./bytes.js" */
@@ -32,7 +33,20 @@ export function parseKeyFile(bytes) {
     offsets.set(entry.key, kv.offset);
     return entry;
   });
-  return { entries, isPartial: more?.token === "true" };
+  const typed = entries.find((it) => isTyped(it.key) || isTyped(it.value));
+  if (typed && entries.every((it) => isTyped(it.value) || isUtf8(it.value)))
+    throw source.fault(
+      offsets.get(typed.key) ?? 0,
+      "this text would become binary; write it in base64, or use raft-kv import --binary",
+    );
+  return { entries, isPartial: more?.token === "true", typedKey: typed?.key };
+}
+
+/** Detects text in the place of base64. @param {Bytes} bytes */
+function isTyped(bytes) {
+  const text = btoa(bytes);
+  if (/^[\d/]*$/.test(text)) return /[\x80-\xff]/.test(bytes);
+  return /^([a-z\d/]+|[A-Z\d/]+|[A-Z][a-z]+)$/.test(text) && !isUtf8(bytes);
 }
 
 /** Decodes UTF-8 or UTF-16, and drops a byte order mark. @param {Uint8Array} bytes */

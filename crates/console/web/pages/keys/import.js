@@ -1,5 +1,6 @@
 // Imports an exported file. The whole file is checked first, so an invalid one changes nothing.
 
+import { escapeKey } from "../../lib/bytes.js";
 import { h } from "../../lib/dom.js";
 import { plural, size } from "../../lib/format.js";
 import { parseKeyFile } from "../../lib/key-file.js";
@@ -23,7 +24,7 @@ export function importFile() {
     confirm: "Review",
     action: async (signal) => {
       const [file] = input.files ?? [];
-      const { entries, isPartial } = await read(file).catch((error) => {
+      const { entries, isPartial, typedKey } = await read(file).catch((error) => {
         // A browser cannot read a corrected file until it is chosen again.
         input.value = "";
         throw new Error(`Cannot import ${file.name}: ${error.message}. Nothing was changed.`);
@@ -34,6 +35,7 @@ export function importFile() {
         isPartial &&
           notice("warn", "These are only the first keys of a range, as after get --limit."),
         lacksValues && notice("warn", "All values are empty, as after get --keys-only."),
+        !!typedKey && notice("warn", `${escapeKey(typedKey)} seems to have text, not base64.`),
       ];
       return preview(JOB, entries, introduction, progress, signal);
     },

@@ -162,6 +162,8 @@ fn readable_export_keeps_all_values_and_typed_text_never_becomes_binary() {
         assert_prints(&client(&cluster, &overwrite).await, false, &["export --readable"]);
         let beside_binary = r#"[{"key":"a2V5","value":"3600"},{"key":"Yg==","value":"/w=="}]"#;
         fs::write(&file, beside_binary).unwrap();
+        let preview = client(&cluster, &format!("{import} --dry-run")).await;
+        assert_prints(&preview, true, &["Warning: keys and values are in base64"]);
         assert_prints(&client(&cluster, &overwrite).await, false, &["export --readable"]);
         stdout(client(&cluster, &format!("{overwrite} --binary")).await);
         fs::write(&file, text.replace("5432", "6379")).unwrap();
