@@ -31,8 +31,22 @@ pub fn quota(command: QuotaCommand, global: &Global) -> ExitCode {
 
 async fn set(out: &Output<'_>, options: QuotaSet) -> Result<(), Failure> {
     let request = request(options)?;
-    let quota = out.session.client()?.quota_set(request).await.map_err(explained)?;
+    let client = out.session.client()?;
+    let before = client.quota_list().await.map_err(explained)?;
+    let quota = client.quota_set(request).await.map_err(explained)?;
     print(out, std::slice::from_ref(&quota))?;
+    if let Some(old) = before.iter().find(|old| old.prefix == quota.prefix) {
+        for (unit, old, new) in
+            [("keys", old.keys_max, quota.keys_max), ("bytes", old.bytes_max, quota.bytes_max)]
+        {
+            if old > 0 && new == 0 {
+                print_error(format_args!(
+                    "Note: the limit of {old} {unit} was removed, because `quota set` replaces both \
+                     limits; to keep it, run the command again with --{unit}={old} added."
+                ));
+            }
+        }
+    }
     if limits(&quota).any(|(used, max)| used > max) {
         print_error(
             "Note: the usage already exceeds the quota. No key was deleted, but writes that add to \

@@ -26,6 +26,9 @@ fn quota_refuses_growth_of_its_prefix_only_and_survives_a_restore() {
             &["permission denied"],
         );
         assert_prints(&run_as(&cluster, "root", "quota remove /a/").await, false, &["no quota"]);
+        as_root(&cluster, "quota set /a/ --keys=9").await;
+        let replaced = run_as(&cluster, "root", "quota set /a/ --bytes=4kB").await;
+        assert_prints(&replaced, true, &["limit of 9 keys was removed"]);
         as_root(&cluster, "quota set /a/ --keys=2 --bytes=4kB").await;
         as_root(&cluster, "user limit b --requests=500").await;
         put(&team, "/a/2", 996).await.unwrap();
