@@ -294,6 +294,8 @@ mod tests {
     #[test]
     fn plain_number_is_a_positive_revision() {
         assert_eq!("1403".parse(), Ok(Moment::Revision(1403)));
+        let hint = "20261226".parse::<Moment>().unwrap().unix_time_hint().unwrap();
+        assert!(hint.ends_with("for the date, write 2026-12-26."), "{hint}");
         for text in ["0", "-3", "99999999999999999999"] {
             assert!(text.parse::<Moment>().unwrap_err().starts_with("a revision is"), "{text}");
         }

@@ -178,6 +178,12 @@ mod tests {
     }
 
     #[test]
+    fn decimal_lease_id_is_refused_with_a_hint() {
+        let message = parsed("lease(\"k\") = \"7587869753155676165\"\n").unwrap_err();
+        assert!(message.contains("a lease ID is hexadecimal"), "{message}");
+    }
+
+    #[test]
     fn an_error_names_the_line() {
         let table = [
             ("mod k\n", "malformed comparison: mod k"),

@@ -71,6 +71,13 @@ fn term_rises_with_each_restore_of_a_snapshot_or_an_archive() {
             restore(&mut cluster.members[2], words);
             assert_term_has_risen(&mut cluster.members[2], before).await;
         }
+        // A --force-new-cluster that has stayed in the flags must not expel the other founders.
+        cluster.members.iter_mut().for_each(Member::kill);
+        cluster.members[0].flags.push("--force-new-cluster".to_owned());
+        cluster.members.iter_mut().for_each(|member| restore(member, &snapshot));
+        cluster.wait_until_serving().await;
+        let first = raft_kv_client::Client::new([cluster.members[0].endpoint()]).unwrap();
+        assert_eq!(first.member_list(true).await.unwrap().members.len(), 3);
     });
 }
 

@@ -171,3 +171,21 @@ fn readable_export_keeps_all_values_and_typed_text_never_becomes_binary() {
         assert_eq!(writer.get_text("key").await.unwrap().unwrap(), "6379");
     });
 }
+
+#[test]
+fn import_of_a_large_key_succeeds_with_the_advised_request_limit() {
+    block_on(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 1, &["--max-request-bytes=15000"]).await;
+        let (file, text) = (cluster.members[0].folder.join("keys.json"), "k".repeat(10_000));
+        fs::write(&file, format!("{{{text:?}: {text:?}}}")).unwrap();
+        let import = format!("import {} --yes", file.display());
+        let refusal = String::from_utf8(client(&cluster, &import).await.stderr).unwrap();
+        let (_, advice) = refusal.rsplit_once("--max-request-bytes=").expect(&refusal);
+        let limit = String::from_iter(advice.chars().take_while(char::is_ascii_digit));
+        cluster.members[0].kill();
+        cluster.members[0].set_flag("max-request-bytes", &limit);
+        cluster.members[0].start();
+        cluster.wait_until_serving().await;
+        assert_prints(&client(&cluster, &import).await, true, &["Imported 1 key"]);
+    });
+}
