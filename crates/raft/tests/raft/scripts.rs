@@ -41,8 +41,8 @@ type Outcome = Result<(), Box<dyn Error>>;
 ///   `incarnations=true`: members name their logs, and admit those of others; `fast_paths=true`;
 ///   `silence=TICKS`: the shortest silence of a leader that is suspected.
 /// - `lead ID`: makes a member the leader, everything delivered.
-/// - `tick ID [N]`, `campaign ID` (ticks until it asks or campaigns), `propose ID WORD...`,
-///   `read ID N`, `overlap ID`, `transfer ID [TO]`,
+/// - `tick ID [N]`, `campaign ID` (ticks until it asks or campaigns),
+///   `propose ID WORD... [repeat=1]`, `read ID N`, `overlap ID`, `transfer ID [TO]`,
 ///   `disconnect ID PEER`, `connect ID PEER`, `contact ID PEER`, `alive ID PEER`, `resume ID`.
 /// - `join ID`: starts a new member; `change ID VOTER... [learners=ID,...]`: asks a leader for these
 ///   members; `members [ID]`: who they are, as each log says.
@@ -181,7 +181,10 @@ impl Script {
                 self.campaign(id)?;
                 None
             }
-            "propose" => self.cluster.propose(id, &act.words[1..].join(" ")).err(),
+            "propose" => {
+                let command = act.words[1..].join(" ").repeat(act.key("repeat", 1)?);
+                self.cluster.propose(id, &command).err()
+            }
             "read" => self.cluster.read(id, act.number(1, 1)?).err(),
             "overlap" => {
                 self.cluster.with(id, Node::overlap_reads);
