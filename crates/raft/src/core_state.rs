@@ -214,7 +214,7 @@ impl Core {
     /// Records that the write of `ticket` and all before it are on disk.
     pub(crate) fn persisted(&mut self, ticket: Ticket) {
         assert!(ticket <= self.last_ticket, "only what was handed out is persisted");
-        self.silence.note_written();
+        self.silence.note_written(ticket);
         if let Some(hard_state) = self.log.write_completed(ticket) {
             self.durable_hard_state = hard_state;
         }
@@ -511,6 +511,9 @@ impl Core {
         self.submitted_hard_state = self.hard_state;
         self.last_ticket = Ticket(self.last_ticket.0 + 1);
         self.log.write_started(self.last_ticket, self.hard_state);
+        if changed || completes_log || self.restart_after.is_some() || !self.unwritten.is_empty() {
+            self.silence.note_sync_started(self.last_ticket);
+        }
         Some(Persist {
             ticket: self.last_ticket,
             hard_state: changed.then_some(self.hard_state),

@@ -6,6 +6,8 @@
 
 use crate::config::Config;
 use crate::entry::{NodeId, Term};
+use crate::ready::Ticket;
+use std::collections::VecDeque;
 
 /// A silence is remembered for one to two periods of this many election timeouts.
 const PERIOD_ELECTIONS: u32 = 600;
@@ -23,6 +25,8 @@ pub(crate) struct Silence {
     write: u32,
     /// For how long the disk has been writing since it last completed a write.
     writing: u32,
+    /// The writes in flight that need a sync, oldest first.
+    syncs: VecDeque<Ticket>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -80,8 +84,18 @@ impl Silence {
         self.round_trip = ticks.saturating_sub(1);
     }
 
-    pub(crate) fn note_written(&mut self) {
-        self.write = std::mem::take(&mut self.writing).saturating_sub(1);
+    pub(crate) fn note_sync_started(&mut self, ticket: Ticket) {
+        self.syncs.push_back(ticket);
+    }
+
+    /// Notes that the writes up to `ticket` are complete. A write that carries only promises is not
+    /// timed, because it completes at once on the slowest disk.
+    pub(crate) fn note_written(&mut self, ticket: Ticket) {
+        let completed = self.syncs.partition_point(|sync| *sync <= ticket);
+        if completed > 0 {
+            self.syncs.drain(..completed);
+            self.write = std::mem::take(&mut self.writing).saturating_sub(1);
+        }
     }
 
     pub(crate) fn suspect(&mut self, leader: NodeId, term: Term, ticks: u32) {
