@@ -233,7 +233,8 @@ fn reads_are_served_while_one_follower_is_silent_and_the_other_cannot_write() {
 #[test]
 fn reads_do_not_wait_for_a_long_entry_in_flight() {
     let (mut cluster, leader) = connected();
-    cluster.loses = is_appended;
+    cluster.loses =
+        |message| matches!(message, PeerMessage::Raft(Message { body: Body::Append { .. }, .. }));
     let long =
         PutRequest { key: "k".into(), value: vec![0; 1 << 20].into(), ..PutRequest::default() };
     cluster.propose(leader, Proposal::new(RequestKind::Put, &long));
