@@ -1,6 +1,7 @@
 //! Users and roles at the members: tokens, streams, locks, joining, and secrets.
 
 use std::fs;
+use std::time::Duration;
 
 use bytes::Bytes;
 use memchr::memmem;
@@ -12,11 +13,11 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tonic::{Code, Status, Streaming};
 
 use super::replace;
-use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, connect};
 use crate::support::kv::{Connection, all_rpcs, put_request};
 use crate::support::pki::{Ca, fields, secured, start};
 use crate::support::store::until;
+use crate::support::{block_on, distant};
 
 const PASSWORD: &str = "correct-horse";
 const DENIED: &str = "etcdserver: permission denied";
@@ -95,6 +96,38 @@ const WATCH: &str = "/etcdserverpb.Watch/Watch";
 fn watch(key: &'static str) -> pb::WatchRequest {
     let create = pb::WatchCreateRequest { key: key.into(), ..Default::default() };
     pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) }
+}
+
+/// The follower responds about 40 ms before the leader knows that the write is committed.
+#[test]
+fn login_and_snapshot_at_leader_see_writes_acknowledged_by_distant_follower() {
+    block_on(async {
+        let cluster = distant::start_with(3, Duration::from_millis(40), &["--bcrypt-cost=4"]).await;
+        let number = cluster.leader().await;
+        let (leader, follower) = (&cluster.members[number], &cluster.members[(number + 1) % 3]);
+        let [at_leader, at_follower] = [leader, follower].map(|member| {
+            let options = Options::default().user("root", PASSWORD).request_timeout(START_LIMIT);
+            Client::with_options(member.endpoint(), options).unwrap()
+        });
+        enable(&at_follower).await;
+        // Both connect and log in now, because the leader would catch up during a later login.
+        let connection = login(leader, "a").await;
+        at_leader.get("k").await.unwrap();
+
+        at_follower.user_change_password("b", "changed").await.unwrap();
+        let (old, new) =
+            tokio::join!(connection.login("b", PASSWORD), connection.login("b", "changed"));
+        assert!(text(old).contains("authentication failed"));
+        assert_eq!(text(new), "ok");
+
+        let value = "acknowledged by the follower";
+        at_follower.put("k", value).await.unwrap();
+        let (mut snapshot, mut bytes) = (at_leader.snapshot().await.unwrap(), Vec::<u8>::new());
+        while let Some(part) = snapshot.part().await.unwrap() {
+            bytes.extend_from_slice(&part.blob);
+        }
+        assert!(memmem::find(&bytes, value.as_bytes()).is_some(), "the snapshot has the put");
+    });
 }
 
 #[test]

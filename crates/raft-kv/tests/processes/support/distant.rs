@@ -14,13 +14,18 @@ const DELAY: Duration = Duration::from_millis(4);
 
 /// Starts a cluster, and waits until it serves. The proxies run until the test ends.
 pub async fn start(size: usize) -> Cluster {
-    let mut cluster = Cluster::at(Kind::under_test(), &vec!["127.0.0.1".to_owned(); size], &[]);
+    start_with(size, DELAY, &[]).await
+}
+
+/// As [`start`], with another delay at the first member's proxy, and more flags.
+pub async fn start_with(size: usize, delay: Duration, flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::at(Kind::under_test(), &vec!["127.0.0.1".to_owned(); size], flags);
     for (n, member) in cluster.members.iter_mut().enumerate() {
         let proxy = TcpListener::bind(("127.0.0.1", member.peer_port)).await.unwrap();
         let port = free_port();
         member.set_flag("listen-peer-urls", &format!("http://127.0.0.1:{port}"));
         member.start();
-        tokio::spawn(serve(proxy, port, DELAY + Duration::from_millis(2 * n as u64)));
+        tokio::spawn(serve(proxy, port, delay + Duration::from_millis(2 * n as u64)));
     }
     cluster.wait_until_serving().await;
     cluster
