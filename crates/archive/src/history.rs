@@ -254,7 +254,7 @@ impl History {
         let (path, keys, is_long) =
             (name.path(), self.archive.keys.clone(), object.len() >= LONG_OBJECT_BYTES);
         let decode = move || objects::decode(&path, object, &keys);
-        let decoded = if is_long { tokio::task::spawn_blocking(decode).await? } else { decode() };
+        let decoded = if is_long { tasks::spawn_blocking(decode).await? } else { decode() };
         decoded.map_err(|error| self.about(name, &error))
     }
 

@@ -99,7 +99,7 @@ pub(crate) async fn request<T>(
 pub(crate) async fn on_mount(
     work: impl FnOnce() -> io::Result<()> + Send + 'static,
 ) -> io::Result<()> {
-    within(TIMEOUT, tokio::task::spawn_blocking(work)).await??.map_err(io::Error::other)
+    within(TIMEOUT, tasks::spawn_blocking(work)).await??.map_err(io::Error::other)
 }
 
 async fn within<T>(timeout: Duration, response: impl Future<Output = T>) -> io::Result<T> {

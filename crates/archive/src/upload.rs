@@ -18,11 +18,11 @@ mod survey;
 mod tail;
 mod uploader;
 
+use futures_util::future::LocalBoxFuture;
 use member::{Member, Schedule, leads};
 use raft::Index;
 use reporter::Reporter;
 use std::convert::Infallible;
-use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
@@ -32,13 +32,22 @@ use uploader::Uploader;
 const ROLE_POLL: Duration = Duration::from_millis(50);
 
 /// Does the work of the member's role until `stop` completes. Dropping it is safe at any moment.
-pub async fn run_backup(member: &impl Member, schedule: Schedule, stop: impl Future) {
+///
+/// The future is boxed, so that its code is compiled in this crate, which is optimised for size.
+pub fn run_backup<'a>(
+    member: &'a dyn Member,
+    schedule: Schedule,
+    stop: LocalBoxFuture<'a, ()>,
+) -> LocalBoxFuture<'a, ()> {
+    Box::pin(run(member, schedule, stop))
+}
+
+async fn run(member: &dyn Member, schedule: Schedule, mut stop: LocalBoxFuture<'_, ()>) {
     let until_leading_is = async |wanted| {
         while leads(member) != wanted {
             sleep(ROLE_POLL).await;
         }
     };
-    let mut stop = pin!(stop);
     loop {
         tokio::select! {
             biased;
@@ -80,10 +89,10 @@ pub async fn run_backup(member: &impl Member, schedule: Schedule, stop: impl Fut
 }
 
 /// Uploads to one history after another. `current` has the uploader when the future is dropped.
-async fn lead<'a, M: Member>(
-    reporter: &'a Reporter<'a, M>,
+async fn lead<'a>(
+    reporter: &'a Reporter<'a>,
     schedule: Schedule,
-    current: &mut Option<Uploader<'a, M>>,
+    current: &mut Option<Uploader<'a>>,
 ) -> Infallible {
     loop {
         let uploader = current.insert(Uploader::open(reporter, schedule).await);

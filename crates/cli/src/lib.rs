@@ -189,7 +189,7 @@ fn in_session_sharing(
         .enable_all()
         .build()
         .map_err(|error| Failure::error(format!("cannot start the async runtime: {error}")))?;
-    runtime.block_on(async {
+    tasks::block_on(&runtime, async {
         let session = Session::new(global)?;
         if let Some(shared) = shared {
             observers::require_one_cluster(&session, &session.endpoints, shared).await?;

@@ -36,7 +36,7 @@ pub(crate) async fn start(
     let source = match find(host, &state, request).await {
         // The flags are newer if the members were restarted with another source.
         Err(error) if request.urls.is_empty() && !following.urls.is_empty() => {
-            Source::first_of(host, host.urls(), 0, |it| it.require(0)).await.map_err(|_| error)?
+            Source::first_of(host, host.urls(), 0, &|it| it.require(0)).await.map_err(|_| error)?
         }
         found => found?,
     };
@@ -111,7 +111,7 @@ async fn find<H: Host>(
     require_trusted(host, &request.urls)?;
     let lists = [&request.urls[..], &state.following().urls, host.urls()];
     let urls = lists.into_iter().find(|it| !it.is_empty()).unwrap_or_default();
-    Source::first_of(host, urls, 0, |source| source.require(0)).await
+    Source::first_of(host, urls, 0, &|source| source.require(0)).await
 }
 
 /// Fails unless this member may log in at the URLs that a command names.

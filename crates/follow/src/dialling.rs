@@ -14,6 +14,9 @@ use tonic::Status;
 /// The time after which the next URL is tried beside one that has not responded.
 const NEXT_URL_DELAY: Duration = Duration::from_millis(500);
 
+/// Decides whether a source that has responded is the wanted one.
+type Check<'a, C> = dyn Fn(&Source<C>) -> Result<(), Error> + 'a;
+
 impl<C: Connection> Source<C> {
     /// Connects to a member of the source that has a quorum, beginning with the URL at `first`. The
     /// source of a fenced cluster is its successor.
@@ -22,7 +25,7 @@ impl<C: Connection> Source<C> {
     /// The failure at each URL.
     pub async fn any<H: Host<Connection = C>>(host: &H, first: u64) -> Result<Source<C>, Error> {
         let cluster = host.state().following().counterpart();
-        Source::first_of(host, &urls(host), first, |source| source.require(cluster)).await
+        Source::first_of(host, &urls(host), first, &|source| source.require(cluster)).await
     }
 
     /// Connects to the first of these URLs that responds and passes a check.
@@ -30,7 +33,7 @@ impl<C: Connection> Source<C> {
         host: &H,
         urls: &[String],
         first: u64,
-        check: impl Fn(&Source<C>) -> Result<(), Error>,
+        check: &Check<'_, C>,
     ) -> Result<Source<C>, Error> {
         let attempt = async |url: &String| {
             let source = Source::at(host, url).await?;

@@ -51,7 +51,7 @@ pub(crate) async fn refuse_direct_clients(
     }
     let members = source.members().await?.into_iter();
     let advertised: Vec<String> = members.flat_map(|it| it.client_urls).collect();
-    if Source::first_of(host, &advertised, 0, |it| it.require(source.cluster)).await.is_err() {
+    if Source::first_of(host, &advertised, 0, &|it| it.require(source.cluster)).await.is_err() {
         return Ok(());
     }
     progress("looking for clients that use etcd directly", 0, 0);

@@ -61,8 +61,11 @@ impl Events {
                 // A lease that has ended holds its keys until their deletions arrive.
                 let lease =
                     |(id, ttl): (i64, Option<i64>)| CopiedLease { id, ttl: ttl.unwrap_or(1) };
-                self.batch.message.leases =
-                    settings::granted(source, new).await?.into_iter().map(lease).collect();
+                self.batch.message.leases = settings::granted(source, Vec::from_iter(new))
+                    .await?
+                    .into_iter()
+                    .map(lease)
+                    .collect();
                 self.batch.commit(host, is_whole).await?;
                 is_partial = !is_whole;
             }

@@ -126,7 +126,7 @@ async fn require_all_members(host: &impl Host, cluster: u64) -> Result<(), Error
         let ask = async |url: &String| {
             Source::at(host, url).await?.require(cluster).map_err(|it| it.at(url))
         };
-        result = futures_util::future::join_all(urls.iter().map(ask)).await.into_iter().collect();
+        result = tasks::join_few(urls.iter().map(ask)).await.into_iter().collect();
         if result.is_ok() {
             break;
         }

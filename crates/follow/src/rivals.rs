@@ -10,10 +10,10 @@ use crate::fences::FENCE_PAUSE;
 use crate::host::{Connection, Host, State, commit, report, urls};
 use crate::source::{Kind, Source};
 use crate::succession::{DENIED_PAUSE, look_at};
-use futures_util::future::join_all;
 use proto::follow::StatusResponse;
 use replica::Following;
 use std::convert::Infallible;
+use tasks::join_few;
 use tokio::time::sleep;
 use tracing::warn;
 use wire::checkpoint::Rival;
@@ -77,7 +77,7 @@ pub(crate) async fn watch_all(host: &impl Host) -> Infallible {
         tokio::select! {
             biased;
             _ = host.until(|state| work(state.following()) != *current) => {}
-            _ = join_all(watches) => {}
+            _ = join_few(watches) => {}
         }
         (0..rivals.len()).for_each(|number| host.note_rival(number, None));
     }
@@ -99,7 +99,7 @@ async fn watch(host: &impl Host, (number, rival): (usize, &Rival), session: u64)
         };
         connections += 1;
         let Err(error): Result<Infallible, Error> = async {
-            let source = Source::first_of(host, &rival.urls, connections, is_rival).await?;
+            let source = Source::first_of(host, &rival.urls, connections, &is_rival).await?;
             loop {
                 let obstacle = look_at(host, &source, rival, session).await?;
                 // Such a look may have logged in at a third cluster.
@@ -162,7 +162,7 @@ pub(crate) async fn trace_primary(
         }
         let urls = std::mem::take(&mut status.source_urls);
         let found = async {
-            let next = Source::first_of(host, &urls, 0, |it| it.require_id(cluster)).await?;
+            let next = Source::first_of(host, &urls, 0, &|it| it.require_id(cluster)).await?;
             next.follow_status().await
         };
         let Ok(next) = found.await else { break };

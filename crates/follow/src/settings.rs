@@ -201,7 +201,7 @@ impl Listing {
         let Listing { store, ids, .. } = self;
         let is_known =
             |id: i64| store.lease(LeaseId(id)).is_some_and(|it| it.ttl < LeaseGrant::TTL_MAX);
-        let asked = ids.iter().copied().filter(|id| is_refreshed(*id) || !is_known(*id));
+        let asked = ids.iter().copied().filter(|id| is_refreshed(*id) || !is_known(*id)).collect();
         let found =
             granted(source, asked).await?.into_iter().filter_map(|(id, ttl)| Some((id, ttl?)));
         let unlisted = store.leases().filter(|it| it.keys == 0 && !ids.contains(&it.id.0));
@@ -222,7 +222,7 @@ impl Listing {
 /// Returns the time-to-live with which each lease was granted; `None` if it has ended.
 pub(crate) async fn granted(
     source: &Source<impl Connection>,
-    leases: impl IntoIterator<Item = i64>,
+    leases: Vec<i64>,
 ) -> Result<Vec<(i64, Option<i64>)>, Error> {
     let ask = |id| async move {
         let request = pb::LeaseTimeToLiveRequest { id, keys: false };

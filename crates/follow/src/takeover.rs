@@ -6,10 +6,10 @@ use crate::host::{Host, Progress, State, commit, current, urls};
 use crate::rivals;
 use crate::source::{Kind, Source};
 use crate::succession::is_open;
-use futures_util::future::join_all;
 use proto::follow::{RunRequestV2, StatusResponse};
 use replica::{FeatureLevel, Following, SKIPPED_REVISIONS};
 use std::time::Duration;
+use tasks::join_few;
 use tokio::time::{Instant, sleep};
 use wire::checkpoint::following::Phase;
 use wire::log::Start;
@@ -119,7 +119,7 @@ async fn require_absence(host: &impl Host, urls: &[String]) -> Result<(), Error>
              Otherwise correct --old-primary"
         ))),
     };
-    join_all(urls.iter().map(look)).await.into_iter().collect()
+    join_few(urls.iter().map(look)).await.into_iter().collect()
 }
 
 /// Fails unless the source may be taken for lost. Returns a generation that the promotion must exceed.
@@ -176,7 +176,7 @@ async fn presence_at_any(
     cluster: u64,
     is_source: bool,
 ) -> Presence {
-    let found = join_all(urls.iter().map(|url| presence(host, url, cluster, is_source)));
+    let found = join_few(urls.iter().map(|url| presence(host, url, cluster, is_source)));
     found.await.into_iter().max().unwrap_or(Presence::Silent)
 }
 

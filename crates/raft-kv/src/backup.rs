@@ -132,7 +132,7 @@ async fn restore(options: &Restore) -> Result<(), String> {
 fn block_on(command: impl Future<Output = Result<(), String>>) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start the async runtime: {error}"))?;
-    let done = runtime.block_on(command);
+    let done = tasks::block_on(&runtime, command);
     // A read of a hung network file system must not delay the exit.
     runtime.shutdown_background();
     done

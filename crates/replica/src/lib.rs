@@ -77,7 +77,7 @@ mod state;
 
 pub use backup::founding::{Dataset, found_cluster};
 pub use backup::replay::{Replay, ReplayStart, changes_dataset, time_record};
-pub use backup::source::{BackupSource, CheckpointManifest};
+pub use backup::source::{BackupFiles, BackupSource, CheckpointManifest};
 pub use checkpoint::chunk::{Chunk, ChunkId};
 pub use checkpoint::digests::{Divergence, StateDigest, Verdict};
 pub use checkpoint::files::{

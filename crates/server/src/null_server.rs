@@ -41,7 +41,7 @@ const LIMITS: ConnectionLimits = ConnectionLimits {
 pub fn serve(listener: TcpListener) -> io::Result<()> {
     listener.set_nonblocking(true)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
+    tasks::block_on(&runtime, async {
         let listener = tokio::net::TcpListener::from_std(listener)?;
         let shared = SharedResources::start(&crate::settings::memory::MemoryBudgets::largest())?;
         let service = Arc::new(Null);
@@ -54,7 +54,7 @@ pub fn serve(listener: TcpListener) -> io::Result<()> {
                 budget: ConnectionBudget::new(Arc::clone(&shared), None),
             };
             let (client, stop) = (Client::of(&socket), std::future::pending());
-            tokio::spawn(async move {
+            tasks::spawn(async move {
                 let serve_request = |request, respond| server.serve(&client, request, respond);
                 let socket = Coalescing::new(socket, CLIENT_HELD_BYTES_MAX);
                 http2::serve(socket, LIMITS, stop, &server.budget, serve_request).await;

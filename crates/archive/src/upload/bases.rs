@@ -1,6 +1,6 @@
 //! Uploads a checkpoint when a restore would otherwise be impossible or slow, or on request.
 
-use super::member::{Member, POLL, confirm_leadership, own_file, usable_checkpoint};
+use super::member::{POLL, confirm_leadership, own_file, usable_checkpoint};
 use super::status::Task;
 use super::uploader::Uploader;
 use crate::catalog::Bound;
@@ -27,7 +27,7 @@ const PARALLEL_FROM_BYTES: usize = 8 << 20;
 /// Data files in the archive, by the digest of their content.
 type Uploaded = BTreeMap<u64, DataName>;
 
-impl<M: Member> Uploader<'_, M> {
+impl Uploader<'_> {
     pub(super) async fn follow_checkpoints(&self) -> Infallible {
         loop {
             let is_open = |after: &Index| {

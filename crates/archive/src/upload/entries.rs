@@ -1,6 +1,6 @@
 //! Uploads committed entries at each interval, and watches the end of the history.
 
-use super::member::{Member, confirm_leadership, is_in_first_copy, own_file, usable_checkpoint};
+use super::member::{confirm_leadership, is_in_first_copy, own_file, usable_checkpoint};
 use super::status::Task;
 use super::tail::{self, Listed};
 use super::uploader::Uploader;
@@ -26,7 +26,7 @@ const DISK_POLL: Duration = Duration::from_millis(2);
 /// The time between two looks whether a repair is about to discard the log.
 const REPAIR_POLL: Duration = Duration::from_millis(250);
 
-impl<M: Member> Uploader<'_, M> {
+impl Uploader<'_> {
     /// Returns when the history is gone, or is no longer this cluster's alone.
     pub(super) async fn follow_entries(&self) {
         let (mut listed_at, mut upload_at, mut uploaded_at) =

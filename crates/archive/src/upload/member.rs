@@ -2,14 +2,14 @@
 
 use super::status::UploadStatus;
 use crate::history::Archive;
+use futures_util::future::LocalBoxFuture;
 use raft::{Index, Mark};
-use replica::{BackupSource, FeatureLevel, Input, ReadState};
+use replica::{BackupFiles, FeatureLevel, Input, ReadState};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use store::Revision;
 use tokio::time::sleep;
-use wal::Disk;
 
 /// The time between two looks at something that the member does in a moment.
 pub(super) const POLL: Duration = Duration::from_millis(20);
@@ -22,21 +22,19 @@ const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(30);
 
 /// A running member.
 pub trait Member {
-    /// The disk of its data directory.
-    type Disk: Disk;
     /// Returns its files.
-    fn files(&self) -> &BackupSource<Self::Disk>;
+    fn files(&self) -> &dyn BackupFiles;
     /// Returns the id of its cluster.
     fn cluster(&self) -> u64;
     /// Opens the archive.
     ///
     /// # Errors
     /// Those of [`Archive::open`].
-    fn archive(&self) -> impl Future<Output = io::Result<Archive>>;
+    fn archive(&self) -> LocalBoxFuture<'_, io::Result<Archive>>;
     /// Returns its state, which must not be held across a wait.
     fn state(&self) -> Arc<ReadState>;
     /// Waits until it has applied all entries that were committed before the call.
-    fn catch_up(&self) -> impl Future<Output = ()>;
+    fn catch_up(&self) -> LocalBoxFuture<'_, ()>;
     /// Passes an input to its replica.
     fn send(&self, input: Input);
     /// Returns the entry after which an operator wants a full base, once for each request.
@@ -84,31 +82,31 @@ impl Schedule {
 }
 
 /// Returns whether a member is the one that uploads, as far as it knows.
-pub(super) fn leads(member: &impl Member) -> bool {
+pub(super) fn leads(member: &dyn Member) -> bool {
     let state = member.state();
     state.status.leader == Some(state.status.id)
         && state.cluster.feature_level >= FeatureLevel::TIMES
 }
 
 /// Returns the last entry that has emptied the member's store. No history continues past it.
-pub(super) fn discarded_at(member: &impl Member) -> Index {
+pub(super) fn discarded_at(member: &dyn Member) -> Index {
     Index(member.state().cluster.following.discarded_at)
 }
 
 /// Returns whether the member's store holds a part of a standby's first copy, which no restore accepts.
-pub(super) fn is_in_first_copy(member: &impl Member) -> bool {
+pub(super) fn is_in_first_copy(member: &dyn Member) -> bool {
     member.state().cluster.following.is_in_first_copy()
 }
 
 /// Waits until the member's store holds a state that a restore accepts.
-pub(super) async fn until_restorable(member: &impl Member) {
+pub(super) async fn until_restorable(member: &dyn Member) {
     while is_in_first_copy(member) {
         sleep(POLL).await;
     }
 }
 
 /// Waits until a quorum has confirmed that the member leads.
-pub(super) async fn confirm_leadership(member: &impl Member) {
+pub(super) async fn confirm_leadership(member: &dyn Member) {
     member.catch_up().await;
     while !leads(member) {
         sleep(POLL).await;
@@ -116,7 +114,7 @@ pub(super) async fn confirm_leadership(member: &impl Member) {
 }
 
 /// Returns `None` for a file that the member has removed. Starts the repair of a corrupt one.
-pub(super) fn own_file<T>(member: &impl Member, read: io::Result<T>) -> io::Result<Option<T>> {
+pub(super) fn own_file<T>(member: &dyn Member, read: io::Result<T>) -> io::Result<Option<T>> {
     match read {
         Ok(read) => Ok(Some(read)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -131,7 +129,7 @@ pub(super) fn own_file<T>(member: &impl Member, read: io::Result<T>) -> io::Resu
 /// Waits for a restorable checkpoint at or after `oldest` whose later entries are still in the log,
 /// and requests one if there is none. Returns its index, revision and mark.
 pub(super) async fn usable_checkpoint(
-    member: &impl Member,
+    member: &dyn Member,
     oldest: Index,
 ) -> io::Result<(Index, Revision, Mark)> {
     let (files, mut polls) = (member.files(), 0);

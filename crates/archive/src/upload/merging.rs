@@ -3,7 +3,6 @@
 //! A merged segment is an ordinary one, and segments may overlap. Its parts are removed only after
 //! it was read back, so an interruption or a second leader loses nothing.
 
-use super::member::Member;
 use super::uploader::Uploader;
 use crate::catalog::{Catalog, chain};
 use crate::history::segment_content;
@@ -18,7 +17,7 @@ use tokio::time::Instant;
 /// Longer objects cost more to copy than their requests do.
 const PART_BYTES_MAX: u64 = 128 << 10;
 
-impl<M: Member> Uploader<'_, M> {
+impl Uploader<'_> {
     /// Merges the segments after the entry `done` until a deadline has passed.
     pub(super) async fn merge(
         &self,

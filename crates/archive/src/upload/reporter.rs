@@ -15,14 +15,14 @@ use tracing::{info, warn};
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The status of a member in one role.
-pub(super) struct Reporter<'a, M> {
-    pub(super) member: &'a M,
+pub(super) struct Reporter<'a> {
+    pub(super) member: &'a dyn Member,
     status: RefCell<UploadStatus>,
     warned_at: RefCell<BTreeMap<Task, Instant>>,
 }
 
-impl<'a, M: Member> Reporter<'a, M> {
-    pub(super) fn new(member: &'a M, is_leader: bool) -> Reporter<'a, M> {
+impl<'a> Reporter<'a> {
+    pub(super) fn new(member: &'a dyn Member, is_leader: bool) -> Reporter<'a> {
         let status = UploadStatus {
             is_leader,
             complete_at: is_leader.then(Instant::now),

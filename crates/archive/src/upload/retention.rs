@@ -4,7 +4,7 @@
 //! leader's monotonic clock.
 
 use super::bases::lost_values;
-use super::member::{Member, confirm_leadership};
+use super::member::confirm_leadership;
 use super::uploader::Uploader;
 use crate::keys::lacks_key;
 use crate::names::{BaseName, DataName, GapName, SegmentName};
@@ -48,7 +48,7 @@ impl Ages {
     }
 }
 
-impl<M: Member> Uploader<'_, M> {
+impl Uploader<'_> {
     /// Keeps the newest intact base that is older than the retention, and everything after it. So
     /// every later state stays restorable, and so does the newest, however old it is. Returns
     /// whether anything was removed.

@@ -4,7 +4,6 @@
 //! older segments.
 //! No object is removed for being corrupt, because the fault may be in the path that reads it.
 
-use super::member::Member;
 use super::status::Task;
 use super::uploader::Uploader;
 use crate::catalog::chain;
@@ -29,7 +28,7 @@ const OLDER_SEGMENTS_MAX: usize = 256;
 /// The time between two looks whether there is a state to verify.
 const BASE_POLL: Duration = Duration::from_millis(100);
 
-impl<M: Member> Uploader<'_, M> {
+impl Uploader<'_> {
     pub(super) async fn scrub(&self) -> Infallible {
         let mut older = Index(0);
         loop {

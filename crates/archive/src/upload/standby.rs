@@ -21,7 +21,7 @@ const FIRST_UPLOAD_POLL: Duration = Duration::from_secs(1);
 /// The history that was last found, and its base that could be read.
 type Known = Option<(History, Option<BaseName>)>;
 
-pub(super) async fn run(member: &impl Member, schedule: Schedule) -> Infallible {
+pub(super) async fn run(member: &dyn Member, schedule: Schedule) -> Infallible {
     let (reporter, mut known) = (Reporter::new(member, false), None);
     let mut pause = FIRST_UPLOAD_POLL;
     loop {
@@ -37,7 +37,7 @@ pub(super) async fn run(member: &impl Member, schedule: Schedule) -> Infallible 
     }
 }
 
-async fn check(member: &impl Member, known: &mut Known) -> io::Result<()> {
+async fn check(member: &dyn Member, known: &mut Known) -> io::Result<()> {
     let archived = member.state().cluster.archived;
     let (mut found, mut readable) = (None, None);
     if let Some((history, base)) = known.take()

@@ -2,7 +2,6 @@
 //! and then expires and merges objects.
 
 use super::bases::{data_bytes, lost_values};
-use super::member::Member;
 use super::retention::Ages;
 use super::status::Task;
 use super::uploader::Uploader;
@@ -22,7 +21,7 @@ use tracing::warn;
 /// The names in one response of S3. Each such page adds a check interval to the time between surveys.
 const PAGE_OBJECTS: usize = 1000;
 
-impl<M: Member> Uploader<'_, M> {
+impl Uploader<'_> {
     pub(super) async fn survey(&self) -> Infallible {
         let (mut ages, mut merged) = (Ages::default(), Index(0));
         loop {

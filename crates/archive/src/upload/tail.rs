@@ -42,7 +42,7 @@ pub(super) enum Listed {
 
 /// Returns the history that the member's log continues. Of several, it is the most complete one.
 pub(super) async fn find(
-    member: &impl Member,
+    member: &dyn Member,
     archive: &Archive,
 ) -> io::Result<Option<(History, Tail)>> {
     let mut own = Vec::new();
@@ -58,7 +58,7 @@ pub(super) async fn find(
 }
 
 /// Lists a history from its newest base on, and compares it with the member's log.
-pub(super) async fn list(member: &impl Member, history: &History) -> io::Result<Listed> {
+pub(super) async fn list(member: &dyn Member, history: &History) -> io::Result<Listed> {
     let base = history.names::<BaseName>().await?.pop();
     let segments =
         history.segments_from(base.map_or(Index(0), |it| it.index), &mut |_, _, _| {}).await?;
@@ -102,7 +102,7 @@ impl Tail {
         Tail { index, revision, unbroken_after: index, ..Tail::default() }
     }
 
-    fn of(member: &impl Member, base: Option<BaseName>, segments: &Segments) -> Tail {
+    fn of(member: &dyn Member, base: Option<BaseName>, segments: &Segments) -> Tail {
         let names = segments.iter().map(|(name, _)| *name);
         let mut tail = match base {
             Some(base) => Tail::after(base.index, base.revision),

@@ -21,9 +21,9 @@ use tokio::sync::Notify;
 use tracing::{info, warn};
 
 /// A leader's work on one history. Other tasks change the cells at each wait.
-pub(super) struct Uploader<'a, M> {
-    pub(super) member: &'a M,
-    pub(super) reporter: &'a Reporter<'a, M>,
+pub(super) struct Uploader<'a> {
+    pub(super) member: &'a dyn Member,
+    pub(super) reporter: &'a Reporter<'a>,
     pub(super) schedule: Schedule,
     pub(super) history: History,
     tail: Cell<Tail>,
@@ -45,9 +45,9 @@ pub(super) struct Uploader<'a, M> {
     pub(super) upload_due: Notify,
 }
 
-impl<'a, M: Member> Uploader<'a, M> {
+impl<'a> Uploader<'a> {
     /// Finds the history that the member's log continues, or begins one.
-    pub(super) async fn open(reporter: &'a Reporter<'a, M>, schedule: Schedule) -> Uploader<'a, M> {
+    pub(super) async fn open(reporter: &'a Reporter<'a>, schedule: Schedule) -> Uploader<'a> {
         let (member, before) = (reporter.member, reporter.status());
         let (complete_at, began) = (before.complete_at, member.unix_time().as_secs());
         let is_broken = before.index > Index(0);
@@ -159,7 +159,7 @@ async fn check_key(
 }
 
 async fn begin_history(
-    member: &impl Member,
+    member: &dyn Member,
     archive: &Archive,
     mut second: u64,
     has_uploaded: bool,

@@ -5,6 +5,7 @@ use archive::{
     Archive, Catalog, Health, History, Keys, Loaded, Member as _, Point, Query, Schedule,
     UploadStatus,
 };
+use futures_util::future::LocalBoxFuture;
 use proto::etcdserverpb as pb;
 use raft::{Index, NodeId, Term};
 use replica::*;
@@ -146,7 +147,7 @@ impl Node {
     pub async fn upload<T>(&self, schedule: Schedule, scenario: impl Future<Output = T>) -> T {
         tokio::select! {
             biased;
-            () = archive::run_backup(self, schedule, std::future::pending::<()>()) => unreachable!(),
+            () = archive::run_backup(self, schedule, Box::pin(std::future::pending())) => unreachable!(),
             result = scenario => result,
         }
     }
@@ -304,14 +305,14 @@ pub async fn load(history: &History, point: Point) -> io::Result<Loaded> {
 }
 
 impl archive::Member for Node {
-    type Disk = MemoryDisk;
-
-    fn files(&self) -> &BackupSource<MemoryDisk> {
+    fn files(&self) -> &dyn replica::BackupFiles {
         &self.files
     }
 
-    async fn archive(&self) -> io::Result<Archive> {
-        Ok(Archive::in_store(self.bucket.clone()).with_keys(self.keys.borrow().clone()))
+    fn archive(&self) -> LocalBoxFuture<'_, io::Result<Archive>> {
+        Box::pin(async {
+            Ok(Archive::in_store(self.bucket.clone()).with_keys(self.keys.borrow().clone()))
+        })
     }
 
     fn cluster(&self) -> u64 {
@@ -322,15 +323,17 @@ impl archive::Member for Node {
         Arc::new(Node::state(self))
     }
 
-    async fn catch_up(&self) {
-        let before = self.requests.get();
-        loop {
-            self.handle(Input::Read { request: self.next_request() });
-            if self.confirmed.get() > before {
-                return;
+    fn catch_up(&self) -> LocalBoxFuture<'_, ()> {
+        Box::pin(async {
+            let before = self.requests.get();
+            loop {
+                self.handle(Input::Read { request: self.next_request() });
+                if self.confirmed.get() > before {
+                    return;
+                }
+                sleep(TICK).await;
             }
-            sleep(TICK).await;
-        }
+        })
     }
 
     fn send(&self, input: Input) {

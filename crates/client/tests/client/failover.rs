@@ -93,8 +93,10 @@ async fn server(behavior: Behavior) -> (String, Arc<AtomicU32>) {
     let address = listener.local_addr().unwrap().to_string();
     let asked = Arc::new(AtomicU32::new(0));
     let fake_server = FakeServer { behavior, asked: asked.clone() };
-    let router = tonic::transport::Server::builder().add_service(KvServer::new(fake_server));
-    tokio::spawn(router.serve_with_incoming(TcpListenerStream::new(listener)));
+    let server = tonic::transport::Server::builder();
+    tokio::spawn(
+        server.serve_with_incoming(KvServer::new(fake_server), TcpListenerStream::new(listener)),
+    );
     (address, asked)
 }
 

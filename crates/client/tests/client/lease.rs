@@ -70,8 +70,8 @@ async fn client(grant: (i64, Duration), renewal: Option<i64>) -> Client {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let service = LeaseServer::new(FakeServer { grant, renewal });
-    let router = tonic::transport::Server::builder().add_service(service);
-    tokio::spawn(router.serve_with_incoming(TcpListenerStream::new(listener)));
+    let server = tonic::transport::Server::builder();
+    tokio::spawn(server.serve_with_incoming(service, TcpListenerStream::new(listener)));
     Client::with_options(address, Options::default().request_timeout(LIMIT)).unwrap()
 }
 

@@ -84,8 +84,8 @@ async fn server() -> (String, mpsc::UnboundedReceiver<Watcher>) {
     let address = listener.local_addr().unwrap().to_string();
     let (sender, watchers) = mpsc::unbounded_channel();
     let service = WatchServer::new(FakeServer(sender)).max_encoding_message_size(usize::MAX);
-    let router = tonic::transport::Server::builder().add_service(service);
-    tokio::spawn(router.serve_with_incoming(TcpListenerStream::new(listener)));
+    let server = tonic::transport::Server::builder();
+    tokio::spawn(server.serve_with_incoming(service, TcpListenerStream::new(listener)));
     (address, watchers)
 }
 

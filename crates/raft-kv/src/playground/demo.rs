@@ -28,13 +28,13 @@ pub fn start(members: &super::client::Client) -> error::Result {
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.context("cannot start the async runtime")?;
-    let filled = runtime.block_on(async {
+    let filled = tasks::block_on(&runtime, async {
         let endpoints: Vec<&str> = members.endpoints.split(',').collect();
         let client = Client::with_options(&endpoints[..], options)?;
         fill(&client).await.map(|()| client)
     });
     let client = filled.context("cannot write the sample data")?;
-    std::thread::spawn(move || runtime.block_on(load(client)));
+    std::thread::spawn(move || tasks::block_on(&runtime, load(client)));
     Ok(())
 }
 
@@ -57,12 +57,12 @@ async fn fill(client: &Client) -> Result<(), Error> {
 async fn load(client: Client) {
     for (n, service) in SERVICES.into_iter().enumerate() {
         let client = client.clone();
-        tokio::spawn(async move {
+        tasks::spawn(async move {
             tokio::join!(
                 repeat(|| register(&client, service, n)),
                 repeat(|| work(&client, service, n)),
                 repeat(|| watch(&client, service)),
-            )
+            );
         });
     }
     for n in 0.. {

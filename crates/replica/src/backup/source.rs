@@ -13,6 +13,36 @@ use wal::{Disk, read_checked_file};
 use wire::checkpoint::{DataFile, Manifest};
 
 /// A member's files, which other threads write and remove meanwhile.
+pub trait BackupFiles {
+    /// Returns whether the log still has the entries after this one.
+    fn has_entries_after(&self, index: Index) -> bool;
+
+    /// Reads entries that are committed and durable, from `first` up to `last` or `bytes_max`.
+    ///
+    /// # Errors
+    /// `NotFound` if the log was cut beyond `first`; else the disk's.
+    fn entries(&self, first: Index, last: Index, bytes_max: usize) -> io::Result<Vec<Entry>>;
+
+    /// Returns the index of the newest checkpoint, if there is one.
+    ///
+    /// # Errors
+    /// When the directory cannot be listed.
+    fn newest_checkpoint(&self) -> io::Result<Option<Index>>;
+
+    /// Reads the manifest of a checkpoint.
+    ///
+    /// # Errors
+    /// `NotFound` if later checkpoints have replaced it; else the disk's.
+    fn manifest(&self, checkpoint: Index) -> io::Result<CheckpointManifest>;
+
+    /// Reads and verifies the content of a data file.
+    ///
+    /// # Errors
+    /// `NotFound` if no checkpoint needs it any more; else the disk's.
+    fn data_file(&self, file: &DataFile) -> io::Result<Bytes>;
+}
+
+/// The [`BackupFiles`] on one kind of disk.
 pub struct BackupSource<D: Disk> {
     log: wal::Reader<D>,
     disk: D,
@@ -30,43 +60,28 @@ impl<D: Disk> BackupSource<D> {
     pub fn new(storage: &Storage<D>) -> BackupSource<D> {
         BackupSource { log: storage.log_reader(), disk: storage.disk() }
     }
+}
 
-    /// Returns whether the log still has the entries after this one.
-    pub fn has_entries_after(&self, index: Index) -> bool {
+impl<D: Disk> BackupFiles for BackupSource<D> {
+    fn has_entries_after(&self, index: Index) -> bool {
         self.log.first_index() <= index.next().0
     }
 
-    /// Reads entries that are committed and durable, from `first` up to `last` or `bytes_max`.
-    ///
-    /// # Errors
-    /// `NotFound` if the log was cut beyond `first`; else the disk's.
-    pub fn entries(&self, first: Index, last: Index, bytes_max: usize) -> io::Result<Vec<Entry>> {
+    fn entries(&self, first: Index, last: Index, bytes_max: usize) -> io::Result<Vec<Entry>> {
         self.log.read(first.0, last.0, bytes_max)?.into_iter().map(from_wal).collect()
     }
 
-    /// Returns the index of the newest checkpoint, if there is one.
-    ///
-    /// # Errors
-    /// When the directory cannot be listed.
-    pub fn newest_checkpoint(&self) -> io::Result<Option<Index>> {
+    fn newest_checkpoint(&self) -> io::Result<Option<Index>> {
         Ok(self.disk.names()?.iter().filter_map(|name| manifest::index_of(name)).max())
     }
 
-    /// Reads the manifest of a checkpoint.
-    ///
-    /// # Errors
-    /// `NotFound` if later checkpoints have replaced it; else the disk's.
-    pub fn manifest(&self, checkpoint: Index) -> io::Result<CheckpointManifest> {
+    fn manifest(&self, checkpoint: Index) -> io::Result<CheckpointManifest> {
         let (name, mut content) = (manifest::name(checkpoint), Vec::new());
         read_unless_removed(&self.disk, &name, |file| read_checked_file(file, &mut content))?;
         CheckpointManifest::decode(content.into())
     }
 
-    /// Reads and verifies the content of a data file.
-    ///
-    /// # Errors
-    /// `NotFound` if no checkpoint needs it any more; else the disk's.
-    pub fn data_file(&self, file: &DataFile) -> io::Result<Bytes> {
+    fn data_file(&self, file: &DataFile) -> io::Result<Bytes> {
         let mut buffer = Vec::new();
         let content = read_data_file(&self.disk, file, &mut buffer)?.as_ptr_range();
         let start = content.start.addr() - buffer.as_ptr().addr();

@@ -309,7 +309,7 @@ impl Drop for Claim {
                 OnDrop::DeleteIfWaiting => service.delete_if_waiting(&actor, &prefix, &key).await,
             }
         });
-        runtime.spawn(async move {
+        tasks::spawn_on(&runtime, async move {
             let _ = release.await;
             if let Some((log, effects)) = log.zip(audited.and_then(|it| it.take_effects())) {
                 log.record_own(("release", &user), None, &effects);

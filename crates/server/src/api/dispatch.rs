@@ -68,8 +68,8 @@ pub async fn serve(
         if let Ok(socket) = socket.attach() {
             let (service, stop) = (Arc::clone(&service), stop.clone());
             let handshakes = security.tls.as_ref().map(|it| it.thread.clone());
-            tokio::spawn(Arc::clone(&budget.account).count_first_turns(handshakes));
-            tokio::spawn(async move {
+            tasks::spawn(Arc::clone(&budget.account).count_first_turns(handshakes));
+            tasks::spawn(async move {
                 let protocols = security.protocols;
                 let served = async {
                     let Some(socket) = security.open(socket).await else { return };
@@ -124,7 +124,7 @@ pub fn peer_port_calls(service: &Arc<Shared>) -> OtherCalls {
             FETCH_PIECES => {
                 let state = server.service.published.load();
                 let running = Some((replica::voter_status(&state), state.view.clone()));
-                tokio::spawn(Arc::clone(&pieces).answer(running, request, respond));
+                tasks::spawn(Arc::clone(&pieces).answer(running, request, respond));
             }
             path if pages::is_on_peer_port(path) => {
                 let (head, body) =

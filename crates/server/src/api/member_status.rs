@@ -4,7 +4,6 @@
 use crate::base::limits::LAG_SAMPLE_TIME;
 use crate::node::peers::calls::progress_of;
 use crate::node::shared::Shared;
-use futures_util::future::join_all;
 use proto::members::{
     Lag, MemberState, MemberStatus, ProgressRequest, ProgressResponse, StatusRequest,
     StatusResponse,
@@ -14,6 +13,7 @@ use replica::{Member, Members, ReadState};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
+use tasks::join_few;
 use tonic::Status;
 
 /// One look at a member.
@@ -86,13 +86,13 @@ impl Shared {
     /// second ones, because each member is measured against the others' commit indexes.
     async fn look_twice(&self, members: &Members) -> Vec<Option<(Sample, Sample, Duration)>> {
         let first = |member| async move { Some((self.sample(member).await?, Instant::now())) };
-        let firsts = join_all(members.present().map(first)).await;
+        let firsts = join_few(members.present().map(first)).await;
         tokio::time::sleep(LAG_SAMPLE_TIME).await;
         let second = |(member, first): (_, Option<(Sample, Instant)>)| async move {
             let (before, since) = first?;
             Some((before, self.sample(member).await?, since.elapsed()))
         };
-        join_all(members.present().zip(firsts).map(second)).await
+        join_few(members.present().zip(firsts).map(second)).await
     }
 
     async fn sample(&self, member: &Member) -> Option<Sample> {

@@ -58,7 +58,7 @@ impl Shared {
         }
         self.declared
             .send_modify(|it| it.reservation = Some(Reservation { member, is_granted: true }));
-        tokio::spawn(hold(claim, member));
+        tasks::spawn(hold(claim, member));
         (since, Some(member))
     }
 }

@@ -128,7 +128,7 @@ impl Shared {
             return self.propose(call, proposal, answer);
         }
         let service = Arc::clone(self);
-        tokio::spawn(async move {
+        tasks::spawn(async move {
             let Ok(proposal) = proposal else { return };
             let keys = keys.min(u64::from(COSTLY_WRITE_KEYS_MAX)) as u32;
             // A larger result stays in the store until it is sent.

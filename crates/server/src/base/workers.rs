@@ -3,9 +3,10 @@
 
 use crate::base::fair_queue::{FairQueue, Holder, Largest};
 use futures_util::FutureExt;
+use std::any::Any;
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use tokio::sync::oneshot;
+use tokio::sync::oneshot::{self, error::RecvError};
 
 /// The expected duration of work, ascending. It decides which threads do the work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,6 +22,9 @@ pub enum Length {
 }
 
 type Work = Box<dyn FnOnce() + Send>;
+/// The result of any work.
+type Erased = Box<dyn Any + Send>;
+type ErasedWork = Box<dyn FnOnce(&dyn Fn() -> bool) -> Erased + Send>;
 
 /// Threads with a common queue. They end when this is dropped.
 pub struct Workers {
@@ -81,7 +85,7 @@ impl Workers {
             Workers { queue: Arc::default(), are_alike: !threads.contains(&Length::Medium) };
         for (number, &longest) in threads.iter().enumerate() {
             let queue = Arc::clone(&workers.queue);
-            std::thread::Builder::new().name(format!("{name}-{number}")).spawn(move || {
+            tasks::spawn_thread(&format!("{name}-{number}"), move || {
                 while let Some(work) = queue.next(longest) {
                     work();
                 }
@@ -98,8 +102,8 @@ impl Workers {
         length: Length,
         work: W,
     ) -> impl Future<Output = T> + Send + Unpin + use<T, W> {
-        let done = self.run_bounded(holder, (length, usize::MAX), work);
-        done.map(|done| done.expect("a thread does the work, or the process ends"))
+        let done = self.queue_erased(holder, (length, usize::MAX), erase(work));
+        done.map(certain_result::<T>)
     }
 
     /// Does as [`Workers::run`], but lets only `waiting_max` jobs of this length wait. Beyond that,
@@ -110,6 +114,16 @@ impl Workers {
         (length, waiting_max): (Length, usize),
         work: W,
     ) -> impl Future<Output = Option<T>> + Send + Unpin + use<T, W> {
+        self.queue_erased(holder, (length, waiting_max), erase(work)).map(typed_result::<T>)
+    }
+
+    /// Has no type parameters, so that it is compiled once.
+    fn queue_erased(
+        &self,
+        holder: Holder,
+        (length, waiting_max): (Length, usize),
+        work: ErasedWork,
+    ) -> oneshot::Receiver<Erased> {
         let (done, result) = oneshot::channel();
         let work = move || {
             if !done.is_closed() {
@@ -127,7 +141,7 @@ impl Workers {
         } else {
             self.queue.changed.notify_all()
         }
-        result.map(Result::ok)
+        result
     }
 
     /// Returns the number of jobs that wait, and the holder of the most.
@@ -136,6 +150,20 @@ impl Workers {
         let largest = state.long.largest().into_iter().chain(state.medium.largest());
         Some((state.long.len() + state.medium.len(), largest.max_by_key(|it| it.user_amount)?))
     }
+}
+
+fn erase<T: Send + 'static>(
+    work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
+) -> ErasedWork {
+    Box::new(|is_wanted| Box::new(work(is_wanted)))
+}
+
+fn typed_result<T: 'static>(done: Result<Erased, RecvError>) -> Option<T> {
+    Some(*done.ok()?.downcast().expect("the work returns this type"))
+}
+
+fn certain_result<T: 'static>(done: Result<Erased, RecvError>) -> T {
+    typed_result(done).expect("a thread does the work, or the process ends")
 }
 
 impl Drop for Workers {

@@ -37,7 +37,7 @@ impl<D: Disk> WriteBehind<D> {
     /// When the system gives no thread.
     pub fn start(disk: D) -> io::Result<WriteBehind<D>> {
         let (queue, queued) = sync_channel(QUEUED_MAX);
-        std::thread::Builder::new().name("write".to_owned()).spawn(move || write(&queued))?;
+        tasks::spawn_thread("write", move || write(&queued))?;
         Ok(WriteBehind { disk, queue })
     }
 

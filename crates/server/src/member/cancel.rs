@@ -1,6 +1,7 @@
 //! Waits of a start, which a signal ends.
 
 use crate::member::start_error::StartError;
+use futures_util::future::LocalBoxFuture;
 use std::time::Duration;
 
 /// A function that returns whether the member was told to stop.
@@ -14,19 +15,28 @@ pub(super) fn unless_cancelled<T>(
     work: impl Future<Output = T>,
     cancelled: Cancelled<'_>,
 ) -> Result<T, StartError> {
+    let (work, mut output) = (Box::pin(work), None);
+    run_until_cancelled(Box::pin(async { output = Some(work.await) }), cancelled)?;
+    output.ok_or(StartError::Cancelled)
+}
+
+fn run_until_cancelled(
+    work: LocalBoxFuture<'_, ()>,
+    cancelled: Cancelled<'_>,
+) -> std::io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let done = runtime.block_on(async {
+    tasks::block_on(&runtime, async {
         let stopped = async {
             while !cancelled() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
         tokio::select! {
-            done = work => Ok(done),
-            () = stopped => Err(StartError::Cancelled),
+            () = work => {}
+            () = stopped => {}
         }
     });
     // A lookup may still be in flight, and cannot be cancelled.
     runtime.shutdown_background();
-    done
+    Ok(())
 }

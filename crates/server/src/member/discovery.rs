@@ -7,9 +7,9 @@ use crate::base::logging::warnings::warn_rate_limited;
 use crate::base::urls::{Url, to_list};
 use crate::net::connections::resolver;
 use crate::settings::Discovery;
-use futures_util::future::join_all;
 use srv_records::{Found, Service, Target};
 use std::net::SocketAddr;
+use tasks::join_few;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
@@ -52,7 +52,7 @@ pub async fn discover(discovery: &Discovery, join: Option<&mut Join>) -> Result<
 
 async fn look_up(discovery: &Discovery) -> Result<Listed, String> {
     let domain = discovery.domain.clone();
-    let found = tokio::task::spawn_blocking(move || domain.look_up(Service::Peers)).await;
+    let found = tasks::spawn_blocking(move || domain.look_up(Service::Peers)).await;
     let Found { targets, failure } = found.map_err(|error| error.to_string())??;
     let url = |Target { scheme, host, port }: &Target| {
         Url::parse(&format!("{scheme}://{host}:{port}")).map_err(|error| error.to_string())
@@ -74,7 +74,7 @@ async fn split(urls: Vec<Url>, advertised: &[Url]) -> Result<Listed, String> {
         own_addresses.extend(resolver::look_up(url).await?.iter().map(|it| (*it, url.is_tls())));
     }
     let (mut own, mut others) = (Vec::new(), Vec::new());
-    for (url, addresses) in urls.iter().zip(join_all(urls.iter().map(resolver::look_up)).await) {
+    for (url, addresses) in urls.iter().zip(join_few(urls.iter().map(resolver::look_up)).await) {
         // etcd drops such a record, so founders that start at different times disagree on the list.
         let addresses = addresses.unwrap_or_else(|why| {
             warn_rate_limited(format!("{why}; its SRV record still counts as a member"));

@@ -50,7 +50,7 @@ pub fn check_and_repair(check: FileCheck<FileDisk>, inbox: &NodeInbox) -> Result
 fn check_repeatedly(check: FileCheck<FileDisk>) -> Receiver<io::Result<()>> {
     let (sender, results) = sync_channel(1);
     let on_failure = sender.clone();
-    let spawned = thread::Builder::new().name("check".to_owned()).spawn(move || {
+    let spawned = tasks::spawn_thread("check", move || {
         while sender.send(check.run()).is_ok() {
             thread::sleep(POLL_INTERVAL);
         }

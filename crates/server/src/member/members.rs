@@ -29,7 +29,7 @@ async fn keep(service: &Shared, cluster: Cluster) {
     let disk = service.setup.disk.clone();
     // The disk may hang, and this thread accepts the connections of clients.
     let written =
-        tokio::task::spawn_blocking(move || text_files::write_members(disk.own_path()?, &cluster));
+        tasks::spawn_blocking(move || text_files::write_members(disk.own_path()?, &cluster));
     if let Ok(Err(error)) = written.await {
         warn!(
             %error,

@@ -19,11 +19,11 @@ use crate::node::peers::probes::member_at;
 use crate::node::setup::Setup;
 use crate::node::shared::Shared;
 use crate::settings::Config;
-use futures_util::future::join_all;
 use raft::NodeId;
 use replica::{MemberHistory, Members};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use tasks::join_few;
 use tracing::{info, warn};
 use wal::FileDisk;
 
@@ -46,7 +46,7 @@ pub async fn check_not_running(
         return Ok(());
     }
     let urls = addresses.of(own);
-    let found = join_all(urls.iter().map(|url| member_at(&addresses.dialer, url))).await;
+    let found = join_few(urls.iter().map(|url| member_at(&addresses.dialer, url))).await;
     match urls.into_iter().zip(found).find(|(_, found)| *found == Some(own.id)) {
         Some((url, _)) => Err(StartError::RunsElsewhere { member: label(members, own.id), url }),
         None => Ok(()),
@@ -97,7 +97,7 @@ fn warn_ignored(listed: &[Url]) {
 pub fn spawn(running: &Running, new_urls: Option<Vec<Url>>) {
     if let Some(urls) = new_urls {
         let (service, outgoing) = (Arc::clone(&running.service), Arc::clone(&running.outgoing));
-        running.control.spawn(complete(service, outgoing, urls));
+        tasks::spawn_on(running.control.handle(), complete(service, outgoing, urls));
     }
 }
 
@@ -105,7 +105,7 @@ pub fn spawn(running: &Running, new_urls: Option<Vec<Url>>) {
 async fn complete(service: Arc<Shared>, outgoing: Arc<Outgoing>, advertised: Vec<Url>) {
     let search = async {
         let setup = Arc::clone(&service.setup);
-        let _ = tokio::task::spawn_blocking(move || hint_from_log(&setup)).await;
+        let _ = tasks::spawn_blocking(move || hint_from_log(&setup)).await;
         loop {
             if !outgoing.unconnected().is_empty() || outgoing.connected() == 0 {
                 search_peers(&service, &advertised).await;
@@ -151,7 +151,7 @@ async fn search_peers(service: &Shared, advertised: &[Url]) {
         }
         Some(())
     };
-    join_all(urls.into_iter().map(ask)).await;
+    join_few(urls.into_iter().map(ask)).await;
 }
 
 async fn publish(service: &Arc<Shared>, advertised: &[Url]) {
@@ -166,7 +166,7 @@ async fn publish(service: &Arc<Shared>, advertised: &[Url]) {
         if are_equal(&listed, advertised) {
             let (setup, urls) = (Arc::clone(&service.setup), listed);
             // The disk may hang, and this thread accepts the connections of clients.
-            let _ = tokio::task::spawn_blocking(move || record(&setup, &urls)).await;
+            let _ = tasks::spawn_blocking(move || record(&setup, &urls)).await;
             return;
         }
         if !listed.is_empty() && !have_equal_addresses(&listed, advertised) {
@@ -204,7 +204,7 @@ async fn publish(service: &Arc<Shared>, advertised: &[Url]) {
 }
 
 async fn all_lead_to(dialer: &Dialer, member: NodeId, urls: &[Url]) -> bool {
-    let found = join_all(urls.iter().map(|url| member_at(dialer, url))).await;
+    let found = join_few(urls.iter().map(|url| member_at(dialer, url))).await;
     found.iter().all(|found| *found == Some(member))
 }
 

@@ -13,11 +13,11 @@ use crate::member::execution::Sockets;
 use crate::member::start_error::StartError;
 use crate::node::peers::{RepairPort, calls, pieces};
 use crate::node::setup::Setup;
-use futures_util::future::join_all;
 use raft::NodeId;
 use replica::{Member, PieceRepair, RepairStep, Source, Started, StorageError};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+use tasks::join_few;
 use tonic::{Code, Status};
 use tracing::{info, warn};
 use wal::FileDisk;
@@ -161,7 +161,7 @@ impl Waiting<'_> {
             }
             None
         };
-        join_all(self.others().map(poll)).await.into_iter().flatten().collect()
+        join_few(self.others().map(poll)).await.into_iter().flatten().collect()
     }
 
     async fn call(

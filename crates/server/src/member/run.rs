@@ -112,8 +112,8 @@ fn watch_signals(stop: tokio::sync::watch::Sender<bool>) -> std::io::Result<()> 
         let _inside = runtime.enter();
         (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?)
     };
-    std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
-        runtime.block_on(async move {
+    tasks::spawn_thread("signals", move || {
+        tasks::block_on(&runtime, async move {
             loop {
                 let name = tokio::select! {
                     _ = terminate.recv() => "SIGTERM",

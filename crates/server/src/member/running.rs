@@ -60,7 +60,7 @@ pub struct Stopped(Arc<Shared>);
 impl Stopped {
     /// Frees the memory on a thread of its own, so that an exit does not wait for that.
     pub(super) fn free_later(self) {
-        let _ = std::thread::Builder::new().name("free".to_owned()).spawn(|| drop(self.0));
+        let _ = tasks::spawn_thread("free", || drop(self.0));
     }
 }
 
@@ -231,7 +231,7 @@ impl Running {
                 (Arc::clone(&member.watching), Arc::clone(&member.published));
             let thread = std::thread::Builder::new().name(format!("net-{number}"));
             self.networks.push(thread.spawn(move || {
-                runtime.block_on(async move {
+                tasks::block_on(&runtime, async move {
                     pending_requests::install(handle);
                     watching::install(number, watching, published, &member.setup);
                     let runtime = tokio::runtime::Handle::current();
@@ -246,7 +246,7 @@ impl Running {
             })?);
         }
         let (service, tasks) = (&self.service, &mut self.accept_tasks);
-        self.control.block_on(async {
+        tasks::block_on(&self.control, async {
             for listener in clients {
                 let listener = LimitedListener::new(listener, ConnectionKind::Clients, files)?;
                 tasks.push(accept_later(
@@ -263,9 +263,9 @@ impl Running {
     pub(super) fn announce_ready(&self) {
         self.service.lifecycle.set_ready();
         // They end with their runtime.
-        self.control.spawn(report_missing_members(Arc::clone(&self.service)));
-        self.control.spawn(health::log_changes(Arc::clone(&self.service)));
-        self.control.spawn(space::warn_early(Arc::clone(&self.service)));
+        tasks::spawn_on(self.control.handle(), report_missing_members(Arc::clone(&self.service)));
+        tasks::spawn_on(self.control.handle(), health::log_changes(Arc::clone(&self.service)));
+        tasks::spawn_on(self.control.handle(), space::warn_early(Arc::clone(&self.service)));
         let urls: Vec<String> =
             self.service.config.listen_client_urls.iter().map(Url::to_string).collect();
         info!(
@@ -297,7 +297,7 @@ impl Running {
                 }
             }
         });
-        let is_leaving = self.control.block_on(async {
+        let is_leaving = tasks::block_on(&self.control, async {
             tokio::select! {
                 () = &mut end => false,
                 _ = members.wait_for(|members| members.removed.contains(&own)) => true,
@@ -308,7 +308,7 @@ impl Running {
             info!("this member is being removed; sending its clients to the other members");
             self.close_client_ports();
             self.drain_clients();
-            self.control.block_on(end);
+            tasks::block_on(&self.control, end);
         }
         self.stop()
     }
@@ -318,7 +318,7 @@ impl Running {
     pub fn stop(mut self) -> Stopped {
         // First of all: a new client is better served by another member, and is told so.
         self.close_client_ports();
-        self.control.block_on(self.transfer_leadership());
+        tasks::block_on(&self.control, self.transfer_leadership());
         // Calls in flight still need the node: it ends last.
         self.drain_clients();
         self.backup.take().into_iter().for_each(BackupThread::stop);
@@ -354,7 +354,7 @@ impl Running {
         let _ = self.inbox.send(NodeEvent::Inputs(vec![Input::Stopping]).into());
         for task in std::mem::take(&mut self.accept_tasks) {
             task.abort();
-            let _ = self.control.block_on(task);
+            let _ = tasks::block_on(&self.control, task);
         }
     }
 
@@ -401,7 +401,7 @@ fn accept_later(
     accept: impl Future<Output = ()> + Send + 'static,
 ) -> tokio::task::JoinHandle<()> {
     let service = Arc::clone(service);
-    tokio::spawn(async move {
+    tasks::spawn(async move {
         service.lifecycle.until_accepting().await;
         accept.await;
     })

@@ -125,7 +125,10 @@ fn wait_until_ready(
     cancelled: Cancelled<'_>,
 ) -> Result<Running, StartError> {
     let is_removed = running.service.lifecycle.removed();
-    if !running.control.block_on(running.join(loss, || cancelled() || *is_removed.borrow())) {
+    if !tasks::block_on(
+        &running.control,
+        running.join(loss, || cancelled() || *is_removed.borrow()),
+    ) {
         let removed = StartError::Removed(running.service.config.data_dir.clone());
         running.stop().free_later();
         return Err(if *is_removed.borrow() { removed } else { StartError::Cancelled });

@@ -27,7 +27,7 @@ use crate::node::space::warn_of_shortage;
 use crate::node::threads::backup::BackupThread;
 use crate::node::threads::checkpoints::CheckpointThread;
 use crate::node::threads::compaction_hashes::CompactionHashes;
-use crate::node::threads::inbox::NodeMessage;
+use crate::node::threads::inbox::{NodeInbox, NodeMessage};
 use crate::node::threads::node::{self, NodePorts};
 use crate::node::threads::pending_requests::{self, PendingHandle, ReplyRouter};
 use crate::node::threads::watching::WatchingThreads;
@@ -42,7 +42,7 @@ use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
-use tokio::runtime::Runtime;
+use tokio::runtime::{Handle, Runtime};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::sync::watch;
 use tracing::info;
@@ -88,10 +88,7 @@ pub(super) fn start(
     let node = node.start(listeners.peers, &files)?;
     let accept_tasks =
         serve_early(&control, control_handle, listeners.early_pages, &files, &service)?;
-    control.spawn(crate::node::resources::follow(Arc::clone(&service), inbox.clone()));
-    control.spawn(Arc::clone(&service).report_following(inbox.clone()));
-    control.spawn(crowding::watch(Arc::clone(&service)));
-    control.spawn(declared::keep_current(Arc::clone(&service), inbox.clone()));
+    start_periodic_tasks(control.handle(), &service, &inbox);
     let running = Running {
         service,
         outgoing,
@@ -108,6 +105,13 @@ pub(super) fn start(
         accept_tasks,
     };
     running.serve(listeners.clients, &files, handles)
+}
+
+fn start_periodic_tasks(control: &Handle, service: &Arc<Shared>, inbox: &NodeInbox) {
+    tasks::spawn_on(control, crate::node::resources::follow(Arc::clone(service), inbox.clone()));
+    tasks::spawn_on(control, Arc::clone(service).report_following(inbox.clone()));
+    tasks::spawn_on(control, crowding::watch(Arc::clone(service)));
+    tasks::spawn_on(control, declared::keep_current(Arc::clone(service), inbox.clone()));
 }
 
 /// Creates the state that the API's methods share.
@@ -157,13 +161,13 @@ fn serve_early(
     files: &FileBudget,
     member: &Arc<Shared>,
 ) -> io::Result<Vec<tokio::task::JoinHandle<()>>> {
-    control.block_on(async {
+    tasks::block_on(control, async {
         pending_requests::install(handle);
-        tokio::spawn(members::follow(Arc::clone(member)));
-        tokio::spawn(warn_of_shortage(Arc::clone(member)));
+        tasks::spawn(members::follow(Arc::clone(member)));
+        tasks::spawn(warn_of_shortage(Arc::clone(member)));
         let serve = |listener| {
             let listener = LimitedListener::new(listener, ConnectionKind::Pages, files)?;
-            Ok(tokio::spawn(http1::serve_port(
+            Ok(tasks::spawn(http1::serve_port(
                 listener,
                 Arc::clone(member),
                 member.lifecycle.stopped(),
@@ -231,15 +235,18 @@ impl NodeThread {
     fn start(self, listeners: Vec<Port>, files: &FileBudget) -> io::Result<JoinHandle<()>> {
         let NodeThread { replica, messages, handle, ports, transport } = self;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.spawn(transport.clone().follow(ports.service.membership.subscribe()));
+        tasks::spawn_on(
+            runtime.handle(),
+            transport.clone().follow(ports.service.membership.subscribe()),
+        );
         for listener in listeners {
             let _context = runtime.enter();
             let listener = LimitedListener::new(listener, ConnectionKind::Peers, files)?;
-            runtime.spawn(transport.clone().accept(listener));
+            tasks::spawn_on(runtime.handle(), transport.clone().accept(listener));
         }
         let tick = tick(&ports.service.config);
-        std::thread::Builder::new().name("node".to_owned()).spawn(move || {
-            runtime.block_on(async move {
+        tasks::spawn_thread("node", move || {
+            tasks::block_on(&runtime, async move {
                 // For members that ask on the peer port to join.
                 pending_requests::install(handle);
                 // As a task, because waking what `block_on` itself runs costs a system call.

@@ -5,11 +5,11 @@ use crate::node::peers::calls::progress_at;
 use crate::node::shared::Shared;
 use crate::node::threads::inbox::NodeInbox;
 use crate::settings::Config;
-use futures_util::future::join_all;
 use raft::NodeId;
 use replica::{Declared, HistoryRetention, Input, NodeEvent, Retention};
 use std::sync::Arc;
 use std::time::Duration;
+use tasks::join_few;
 
 /// The pause between two looks at the URLs of `--join`.
 const JOIN_PAUSE: Duration = Duration::from_secs(3);
@@ -53,7 +53,7 @@ async fn watch_join(service: Arc<Shared>) {
         let is_alone = service.published.load().known_members.all.len() == 1;
         let urls = if is_alone { &join.urls[..] } else { &[] };
         let dialer = &service.setup.addresses.dialer;
-        let found = join_all(urls.iter().map(|url| progress_at(dialer, url))).await;
+        let found = join_few(urls.iter().map(|url| progress_at(dialer, url))).await;
         let members = service.published.load().known_members.clone();
         let is_foreign = |id: NodeId| members.get(id).is_none() && !members.is_gone(id);
         let mut responding =

@@ -140,6 +140,16 @@ impl Shared {
             return Err(status::busy());
         }
         let _charge = Charge::new(&budget, resource, LASTING_CALL_BYTES);
+        tokio::select! {
+            biased;
+            status = self.interruption(needs) => Err(status),
+            () = account.revocation(resource, priority) => Err(status::revoked()),
+            result = call => result,
+        }
+    }
+
+    /// Waits until this member can no longer serve a lasting call, and returns the reason.
+    async fn interruption(&self, needs: Needs) -> Status {
         let (mut stopped, mut contact) =
             (self.lifecycle.stopped(), self.leader_contact.subscribe());
         let is_leaderless = |contact: &LeaderContact| *contact == LeaderContact::LongAbsent;
@@ -154,12 +164,10 @@ impl Shared {
         tokio::select! {
             biased;
             Ok(now) = continuity.wait_for(|it| failure(it).is_some()), if needs.history => {
-                Err(failure(&now).unwrap_or_else(status::copying))
+                failure(&now).unwrap_or_else(status::copying)
             }
-            _ = stopped.wait_for(|stopped| *stopped) => Err(status::stopped()),
-            _ = contact.wait_for(is_leaderless), if needs.leader => Err(status::no_leader()),
-            () = account.revocation(resource, priority) => Err(status::revoked()),
-            result = call => result,
+            _ = stopped.wait_for(|stopped| *stopped) => status::stopped(),
+            _ = contact.wait_for(is_leaderless), if needs.leader => status::no_leader(),
         }
     }
 

@@ -41,7 +41,7 @@ impl Machine {
         let node = Rc::new(node);
         let member = Rc::clone(&node);
         let backup = Box::pin(async move {
-            run_backup(&*member, schedule, std::future::pending::<()>()).await;
+            run_backup(&*member, schedule, Box::pin(std::future::pending())).await;
         });
         Machine { node, is_paused: false, is_isolated: true, next_second: None, backup }
     }

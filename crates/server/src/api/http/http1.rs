@@ -39,7 +39,7 @@ pub async fn serve_port(
     loop {
         let (incoming, _, permit) = listener.next().await;
         let (service, mut stop) = (Arc::clone(&service), stop.clone());
-        tokio::spawn(async move {
+        tasks::spawn(async move {
             if let Some(socket) = incoming.open().await {
                 let service = &service;
                 let page = |request| async move { whole(pages::answer(service, &request).await) };

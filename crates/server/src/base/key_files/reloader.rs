@@ -22,9 +22,9 @@ pub fn start_reloader(watched: Vec<Arc<dyn Watched>>) -> io::Result<()> {
         return Ok(());
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let mut hangup = runtime.block_on(async { signal(SignalKind::hangup()) })?;
-    std::thread::Builder::new().name("reload".to_owned()).spawn(move || {
-        runtime.block_on(async {
+    let mut hangup = tasks::block_on(&runtime, async { signal(SignalKind::hangup()) })?;
+    tasks::spawn_thread("reload", move || {
+        tasks::block_on(&runtime, async {
             let mut is_requested = false;
             loop {
                 watched.iter().for_each(|files| files.check(is_requested));

@@ -120,9 +120,7 @@ impl LogQueue {
     fn spawn(output: Output) -> io::Result<LogQueue> {
         let inner = Arc::<Inner>::default();
         let writer = Arc::clone(&inner);
-        std::thread::Builder::new()
-            .name("log".to_owned())
-            .spawn(move || writer.write_all_to(output))?;
+        tasks::spawn_thread("log", move || writer.write_all_to(output))?;
         Ok(LogQueue { inner })
     }
 

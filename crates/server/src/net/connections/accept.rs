@@ -151,7 +151,7 @@ impl LimitedListener {
         if self.security.tls.is_none()
             && let Some(permit) = self.files.rejected.acquire()
         {
-            tokio::spawn(async move {
+            tasks::spawn(async move {
                 let rejected = tokio::time::timeout(REJECT_TIMEOUT, reject(socket)).await;
                 if !matches!(rejected, Ok(Ok(()))) {
                     debug!(%from, "cannot send the reason to a refused connection");

@@ -29,7 +29,7 @@ pub async fn look_up(url: &Url) -> Result<Vec<SocketAddr>, String> {
 /// Returns whether the name server says that a URL's host has no address, rather than failing.
 pub async fn is_unknown_name(url: &Url) -> bool {
     let host = url.host().to_owned();
-    let lookup = tokio::task::spawn_blocking(move || {
+    let lookup = tasks::spawn_blocking(move || {
         let error = dns_lookup::getaddrinfo(Some(&host), None, None).err();
         error.is_some_and(|it| {
             matches!(it.kind(), LookupErrorKind::NoName | LookupErrorKind::NoData)

@@ -63,8 +63,8 @@ impl Credentials {
         let start = || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             let handle = runtime.handle().clone();
-            std::thread::Builder::new().name(name.to_owned()).spawn(move || {
-                let _ = runtime.block_on(dropped);
+            tasks::spawn_thread(name, move || {
+                let _ = tasks::block_on(&runtime, dropped);
                 runtime.shutdown_background();
             })?;
             Ok(handle)
@@ -175,7 +175,7 @@ impl Credentials {
         if let Some(Certificate { subject, .. }) = &certificate {
             let accepted = (chain, presenter, Arc::clone(trust));
             let (subject, materials) = (subject.clone(), self.files.subscribe());
-            self.thread.spawn(check_again(subject, accepted, materials, distrust));
+            tasks::spawn_on(&self.thread, check_again(subject, accepted, materials, distrust));
         }
         let mut grace = DISTRUST_GRACE;
         if self.files.settings.side == Side::Peers {

@@ -44,7 +44,7 @@ async fn has_name(
     source: IpAddr,
     names_of: fn(IpAddr) -> Vec<String>,
 ) -> bool {
-    let names = tokio::task::spawn_blocking(move || names_of(source)).await.unwrap_or_default();
+    let names = tasks::spawn_blocking(move || names_of(source)).await.unwrap_or_default();
     names.iter().map(|name| name.trim_end_matches('.').to_lowercase()).any(|name| {
         certificate.dns_names.iter().any(|own| match own.starts_with("*.") {
             true => name.ends_with(&own[1..]),

@@ -30,8 +30,8 @@ pub fn start(service: &Arc<Shared>, handle: PendingHandle) -> io::Result<()> {
     let (service, (jobs, queued)): (_, (Sender<Job>, _)) = (Arc::clone(service), channel(1));
     let _ = service.follower.jobs.set(jobs);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    std::thread::Builder::new().name("follow".to_owned()).spawn(move || {
-        runtime.block_on(async {
+    tasks::spawn_thread("follow", move || {
+        tasks::block_on(&runtime, async {
             pending_requests::install(handle);
             tokio::select! {
                 () = run(&service, queued) => {}

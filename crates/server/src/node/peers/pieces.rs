@@ -69,7 +69,7 @@ impl PieceServer {
         let (voter, view) = running.unzip();
         let (voter, view) = (voter.flatten(), view.filter(|_| !request.values.is_empty()));
         let (permit, path) = (Arc::clone(&self.reads).acquire_owned().await, self.data_dir.clone());
-        let read = tokio::task::spawn_blocking(move || {
+        let read = tasks::spawn_blocking(move || {
             let _permit = permit;
             if let Some(view) = view {
                 return Ok(replica::serve_values(&view, &request.values));

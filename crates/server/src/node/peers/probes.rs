@@ -7,9 +7,9 @@ use crate::net::addresses::PeerAddresses;
 use crate::net::connections::resolver::is_unknown_name;
 use crate::net::dialer::{Dialer, open, response_timeout};
 use crate::node::peers::calls;
-use futures_util::future::join_all;
 use raft::NodeId;
 use replica::Member;
+use tasks::join_few;
 
 /// The result of a probe.
 #[derive(Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub async fn probe_all(
         members.into_iter().flat_map(|it| addresses.of(it).into_iter().map(|url| (it.id, url)));
     let ask =
         async |(member, url)| Probe { member, found: probe(&addresses.dialer, &url).await, url };
-    join_all(urls.map(ask)).await
+    join_few(urls.map(ask)).await
 }
 
 /// Returns the id of the member that responds at a URL.

@@ -65,15 +65,21 @@ impl RepairPort {
         let limit =
             |listener: &Port, kind| LimitedListener::new(listener.try_clone()?, kind, files);
         for listener in &listeners.peers {
-            runtime.spawn(handler.clone().accept(limit(listener, ConnectionKind::Peers)?));
+            tasks::spawn_on(
+                runtime.handle(),
+                handler.clone().accept(limit(listener, ConnectionKind::Peers)?),
+            );
         }
         for listener in &listeners.early_pages {
-            runtime.spawn(repair_pages::serve_port(limit(listener, ConnectionKind::Pages)?));
+            tasks::spawn_on(
+                runtime.handle(),
+                repair_pages::serve_port(limit(listener, ConnectionKind::Pages)?),
+            );
         }
         drop(context);
         let (stop, stopped) = oneshot::channel();
-        let thread = std::thread::Builder::new().name("repair".to_owned()).spawn(move || {
-            let _ = runtime.block_on(stopped);
+        let thread = tasks::spawn_thread("repair", move || {
+            let _ = tasks::block_on(&runtime, stopped);
             // A read may hang in the disk.
             runtime.shutdown_background();
         })?;
@@ -100,7 +106,7 @@ impl Handler {
         loop {
             let (incoming, _, permit) = listener.next().await;
             let served = tokio::time::timeout(PIECE_TIMEOUT, self.clone().serve(incoming));
-            tokio::spawn(async move { (served.await, permit) });
+            tasks::spawn(async move { drop((served.await, permit)) });
         }
     }
 
@@ -110,7 +116,7 @@ impl Handler {
             return;
         };
         while let Some(Ok((request, respond))) = connection.accept().await {
-            tokio::spawn(self.clone().answer(request, respond));
+            tasks::spawn(self.clone().answer(request, respond));
         }
     }
 

@@ -93,7 +93,7 @@ impl Transport {
             let members = list.borrow_and_update().clone();
             for member in members.present().filter(|member| dialled.insert(member.id)) {
                 self.inner.outgoing.add(member.id);
-                tokio::spawn(Arc::clone(&self.inner).keep_dialling(member.id));
+                tasks::spawn(Arc::clone(&self.inner).keep_dialling(member.id));
             }
             let own = members.present().find(|member| member.id == self.inner.own);
             if let Some((own, tls)) = own.zip(self.inner.setup.config.peer_tls.as_ref()) {
@@ -106,11 +106,11 @@ impl Transport {
             let others = members.present().filter(|member| member.id != self.inner.own);
             for url in others.flat_map(|member| self.inner.setup.addresses.of(member)) {
                 let dialer = self.inner.setup.addresses.dialer.clone();
-                tokio::spawn(async move { dialer.look_up(&url).await });
+                tasks::spawn(async move { _ = dialer.look_up(&url).await });
             }
             for peer in self.inner.outgoing.peers().into_iter().filter(|id| members.is_gone(*id)) {
                 let inner = Arc::clone(&self.inner);
-                tokio::spawn(async move {
+                tasks::spawn(async move {
                     // It has yet to hear that it is gone, and what became of its clients' last writes.
                     tokio::time::sleep(DRAIN_TIMEOUT).await;
                     inner.outgoing.remove(peer);
@@ -128,7 +128,7 @@ impl Transport {
         loop {
             let (incoming, from, permit) = listener.next().await;
             let inner = Arc::clone(&self.inner);
-            tokio::spawn(async move {
+            tasks::spawn(async move {
                 let Some(socket) = incoming.open().await else { return };
                 let Err(why) = inner.serve(socket).await;
                 debug!(%from, reason = why, "connection on the peer port closed");
@@ -169,7 +169,7 @@ impl Inner {
                 None => return Err(CLOSED.to_owned()),
             };
             if request.uri().path() == CONNECT {
-                tokio::spawn(Arc::clone(&self).answer(request, respond, Arc::clone(&peer)));
+                tasks::spawn(Arc::clone(&self).answer(request, respond, Arc::clone(&peer)));
             } else {
                 match request.uri().path() {
                     JOIN => handshake_deadline.as_mut().reset(began + JOIN_TIMEOUT),

@@ -6,6 +6,7 @@ use crate::node::threads::inbox::NodeInbox;
 use crate::node::threads::pending_requests::{self, PendingHandle};
 use crate::settings::backup::BackupConfig;
 use archive::{Archive, UploadStatus};
+use futures_util::future::LocalBoxFuture;
 use raft::Index;
 use replica::{BackupSource, Input, NodeEvent, ReadState};
 use std::cell::Cell;
@@ -14,8 +15,8 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use std::{fs, io};
+use tasks::spawn_blocking;
 use tokio::sync::oneshot;
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use wal::FileDisk;
 
@@ -58,9 +59,10 @@ impl BackupThread {
             .thread_name("backup-io")
             .build()?;
         let (stop, stopped) = oneshot::channel();
-        let thread = std::thread::Builder::new().name("backup".to_owned()).spawn(move || {
-            runtime.block_on(async {
+        let thread = tasks::spawn_thread("backup", move || {
+            tasks::block_on(&runtime, async {
                 pending_requests::install(handle);
+                let stopped = Box::pin(async { _ = stopped.await });
                 archive::run_backup(&member, member.config.schedule, stopped).await;
             });
             runtime.shutdown_background();
@@ -78,27 +80,28 @@ impl BackupThread {
 }
 
 impl archive::Member for Member {
-    type Disk = FileDisk;
-
-    fn files(&self) -> &BackupSource<FileDisk> {
+    fn files(&self) -> &dyn replica::BackupFiles {
         &self.files
     }
 
-    async fn archive(&self) -> io::Result<Archive> {
-        let (location, creates) = (self.config.location.clone(), self.may_create.replace(false));
-        let opened = spawn_blocking(move || {
-            // No parent is created, because it may be a missing mount. Opening reports a failure.
-            if let Some(directory) = location.directory().filter(|_| creates) {
-                let _ = fs::DirBuilder::new().mode(0o700).create(directory);
-            }
-            Archive::open(&location)
-        });
-        let hangs =
-            |_| io::Error::other("the archive's directory does not respond; check its mount");
-        timeout(BACKUP_OPEN_TIMEOUT, opened)
-            .await
-            .map_err(hangs)??
-            .map(|it| it.with_keys(self.service.setup.keys.backup.clone()))
+    fn archive(&self) -> LocalBoxFuture<'_, io::Result<Archive>> {
+        Box::pin(async {
+            let (location, creates) =
+                (self.config.location.clone(), self.may_create.replace(false));
+            let opened = spawn_blocking(move || {
+                // No parent is created, because it may be a missing mount. Opening reports a failure.
+                if let Some(directory) = location.directory().filter(|_| creates) {
+                    let _ = fs::DirBuilder::new().mode(0o700).create(directory);
+                }
+                Archive::open(&location)
+            });
+            let hangs =
+                |_| io::Error::other("the archive's directory does not respond; check its mount");
+            timeout(BACKUP_OPEN_TIMEOUT, opened)
+                .await
+                .map_err(hangs)??
+                .map(|it| it.with_keys(self.service.setup.keys.backup.clone()))
+        })
     }
 
     fn cluster(&self) -> u64 {
@@ -109,10 +112,12 @@ impl archive::Member for Member {
         self.service.published.load_full()
     }
 
-    async fn catch_up(&self) {
-        while self.service.read_barrier().await.is_err() {
-            sleep(BACKUP_POLL).await;
-        }
+    fn catch_up(&self) -> LocalBoxFuture<'_, ()> {
+        Box::pin(async {
+            while self.service.read_barrier().await.is_err() {
+                sleep(BACKUP_POLL).await;
+            }
+        })
     }
 
     fn send(&self, input: Input) {

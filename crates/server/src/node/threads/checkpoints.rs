@@ -40,10 +40,9 @@ impl CheckpointThread {
         let (sender, work) = channel();
         let is_stopping = Arc::new(AtomicBool::new(false));
         let (stops, inbox) = (Arc::clone(&is_stopping), inbox.clone());
-        let thread =
-            std::thread::Builder::new().name("checkpoint".to_owned()).spawn(move || {
-                run(files, &service, &work, &inbox, &stops);
-            })?;
+        let thread = tasks::spawn_thread("checkpoint", move || {
+            run(files, &service, &work, &inbox, &stops);
+        })?;
         Ok((sender, CheckpointThread { thread, is_stopping }))
     }
 

@@ -45,7 +45,7 @@ impl CompactionHashes {
     ) -> io::Result<CompactionHashes> {
         let (work, queue) = channel();
         let hashes = CompactionHashes { recent: Mutex::default(), work };
-        std::thread::Builder::new().name("hash".to_owned()).spawn(move || {
+        tasks::spawn_thread("hash", move || {
             priority::lower_for_this_thread();
             for (Compaction { before, revision }, hold, result) in queue {
                 let is_wanted = || {

@@ -80,14 +80,14 @@ pub fn start<D: Disk>(
     let (reads, read_queue) = channel();
     let reader = DiskReader::new(&storage);
     let (read_inbox, read_fail) = (inbox.clone(), fail.clone());
-    std::thread::Builder::new()
-        .name("fetch".to_owned())
-        .spawn(move || read(reader, &read_queue, &read_inbox).unwrap_or_else(read_fail))?;
+    tasks::spawn_thread("fetch", move || {
+        read(reader, &read_queue, &read_inbox).unwrap_or_else(read_fail)
+    })?;
     let writer = DiskWriter::new(storage);
     let write_inbox = inbox.clone();
-    let disk = std::thread::Builder::new()
-        .name("disk".to_owned())
-        .spawn(move || write(writer, &write_queue, &write_inbox, &metrics).unwrap_or_else(fail))?;
+    let disk = tasks::spawn_thread("disk", move || {
+        write(writer, &write_queue, &write_inbox, &metrics).unwrap_or_else(fail)
+    })?;
     Ok((DiskHandle { writes, reads }, disk))
 }
 

@@ -129,7 +129,7 @@ pub fn install(handle: PendingHandle) {
         deadlines: BTreeSet::new(),
         deadline_changed: Arc::default(),
     }));
-    tokio::spawn(async move {
+    tasks::spawn(async move {
         loop {
             poll_fn(|context| with(|pending| pending.poll_outgoing(context))).await;
             if with(|pending| pending.outgoing.len() > 1) {
@@ -142,7 +142,7 @@ pub fn install(handle: PendingHandle) {
             }
         }
     });
-    tokio::spawn(async move {
+    tasks::spawn(async move {
         while let Some(batch) = answers.recv().await {
             for (request, reply) in batch {
                 match with(|pending| pending.answer(request, reply)) {
@@ -153,7 +153,7 @@ pub fn install(handle: PendingHandle) {
             }
         }
     });
-    tokio::spawn(watch_deadlines());
+    tasks::spawn(watch_deadlines());
 }
 
 /// Ends requests whose deadlines have passed.

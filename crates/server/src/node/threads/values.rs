@@ -35,8 +35,8 @@ pub fn start(service: &Arc<Shared>, inbox: &NodeInbox) -> io::Result<Sender<Valu
         .repair_from(Box::new(OtherMembers(Arc::downgrade(service))));
     let (sender, requests) = channel();
     let (member, for_entries, for_cache) = (Arc::downgrade(service), inbox.clone(), inbox.clone());
-    Builder::new().name("apply-values".to_owned()).spawn(move || read(&requests, &for_entries))?;
-    Builder::new().name("cache".to_owned()).spawn(move || tend_cache(&member, &for_cache))?;
+    tasks::spawn_thread("apply-values", move || read(&requests, &for_entries))?;
+    tasks::spawn_thread("cache", move || tend_cache(&member, &for_cache))?;
     Ok(sender)
 }
 
@@ -113,7 +113,9 @@ fn fetch(Shared { setup, .. }: &Shared, peer: &Member, addresses: &[u64]) -> Pee
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
     let response = setup.addresses.of(peer).iter().find_map(|url| {
         let call = pieces::fetch(&setup.addresses.dialer, url, &request);
-        runtime.block_on(async { tokio::time::timeout(VALUE_FETCH_TIMEOUT, call).await.ok()?.ok() })
+        tasks::block_on(&runtime, async {
+            tokio::time::timeout(VALUE_FETCH_TIMEOUT, call).await.ok()?.ok()
+        })
     });
     // A name server may not have responded yet.
     runtime.shutdown_background();

@@ -135,7 +135,7 @@ pub fn install(
         counted: 0,
         metrics: Arc::clone(metrics),
     }));
-    tokio::spawn(async move {
+    tasks::spawn(async move {
         let mut retry = None;
         loop {
             poll_fn(|context| with(|it| it.poll_news(&published, &mut retry, context))).await;

@@ -50,6 +50,28 @@ impl Encoded {
     }
 }
 
+/// A response of any type, so that the code in which it waits is compiled once.
+pub(super) struct Unencoded {
+    /// The length of its encoding, in bytes.
+    pub(super) len: usize,
+    encode: Box<dyn FnOnce(Charge) -> Encoded + Send>,
+}
+
+impl Unencoded {
+    pub(super) fn new(message: impl Message + 'static, len: usize) -> Unencoded {
+        Unencoded { len, encode: Box::new(move |charge| Encoded::new(&message, len, charge)) }
+    }
+
+    pub(super) fn measured(message: impl Message + 'static) -> Unencoded {
+        let len = message.encoded_len();
+        Unencoded::new(message, len)
+    }
+
+    pub(super) fn encode(self, charge: Charge) -> Encoded {
+        (self.encode)(charge)
+    }
+}
+
 /// A long message that is encoded part by part.
 pub struct LongMessage {
     bytes: Vec<u8>,
@@ -101,13 +123,19 @@ pub fn decode<M: Message + Default>(mut message: Bytes) -> Result<M, Status> {
 /// # Errors
 /// With the code and text of grpc-go, which etcd's clients know.
 pub fn decode_sound<M: Message + Default>(message: &mut Bytes) -> Result<M, Status> {
-    M::decode(message.clone()).or_else(|error| {
-        if let Some(sound) = wire_types::without::<M>(message) {
-            *message = sound;
-            if let Ok(decoded) = M::decode(message.clone()) {
-                return Ok(decoded);
-            }
+    let error = match M::decode(message.clone()) {
+        Ok(decoded) => return Ok(decoded),
+        Err(error) => error,
+    };
+    if let Some(sound) = wire_types::without::<M>(message) {
+        *message = sound;
+        if let Ok(decoded) = M::decode(message.clone()) {
+            return Ok(decoded);
         }
-        Err(Status::internal(format!("grpc: error unmarshalling request: {error}")))
-    })
+    }
+    Err(undecodable(&error))
+}
+
+fn undecodable(error: &prost::DecodeError) -> Status {
+    Status::internal(format!("grpc: error unmarshalling request: {error}"))
 }

@@ -78,7 +78,7 @@ impl<S: Send + Sync + 'static> Method<S> {
             Method::Streaming(handler) => {
                 if let Some(rate) = caller.rate.take() {
                     let service = Arc::clone(service);
-                    return drop(tokio::spawn(async move {
+                    return drop(tasks::spawn(async move {
                         let passed =
                             after_rate(call, (rate, None), &caller, Some(&mut source)).await;
                         let Some(call) = passed else { return };
@@ -99,7 +99,7 @@ impl<S: Send + Sync + 'static> Method<S> {
             Method::Later(decide) => {
                 let (decision, service) =
                     (decide(Arc::clone(service), caller), Arc::clone(service));
-                tokio::spawn(async move {
+                tasks::spawn(async move {
                     match call.before_reading(Some(&mut source), decision).await {
                         Some(Ok((_, caller))) if !admit_actor(&mut call, &caller) => {
                             call.refuse(&status::busy())
@@ -142,7 +142,7 @@ fn start_unary<S: Send + Sync + 'static>(
             let written =
                 written.map(|it| Written { bytes: message.len(), kept_values: it.kept_values });
             let service = Arc::clone(service);
-            return drop(tokio::spawn(async move {
+            return drop(tasks::spawn(async move {
                 let Some(mut call) = after_rate(call, (rate, written), &caller, None).await else {
                     return;
                 };

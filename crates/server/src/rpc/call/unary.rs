@@ -13,7 +13,7 @@ use crate::net::connections::shares::Resource;
 use crate::rpc::call::audit::OF_TASK;
 use crate::rpc::call::caller::Caller;
 use crate::rpc::call::deadline::within;
-use crate::rpc::call::message::{Encoded, decode};
+use crate::rpc::call::message::{Encoded, Unencoded, decode};
 use crate::rpc::call::method::run;
 use crate::rpc::call::record::{CallRecord, Origin};
 use crate::rpc::call::requests::{RequestSource, poll_excess};
@@ -22,8 +22,8 @@ use crate::rpc::call::sink::{Converter, Response, Transport};
 use crate::rpc::call::slow::Stage;
 use crate::rpc::call::status;
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use futures_util::{FutureExt as _, TryFutureExt as _};
 use prost::Message;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -36,6 +36,8 @@ use tonic::Status;
 
 /// The rest of a handler, after a wait.
 type Continuation = Box<dyn FnOnce(Call) + Send>;
+/// The work of a handler. It yields the response, and the charge for its memory if it has one.
+type PendingResponse = BoxFuture<'static, Result<(Unencoded, Option<Charge>), Status>>;
 
 /// A call that has not been answered yet. If it is dropped, the client gets [`status::dropped`]. A
 /// response to a client that is gone is discarded.
@@ -133,16 +135,23 @@ impl Call {
             Err(status) => return self.refuse(&status),
         };
         let len = message.encoded_len();
-        if len > ANSWER_BYTES_MAX {
+        if len <= INLINE_ANSWER_BYTES_MAX && self.fits(len) {
+            let charge = self.charge(len);
+            return self.send(Encoded::new(&message, len, charge));
+        }
+        self.answer_unencoded(Unencoded::new(message, len));
+    }
+
+    fn answer_unencoded(self, message: Unencoded) {
+        if message.len > ANSWER_BYTES_MAX {
             return self.refuse(&status::answer_too_large(ANSWER_BYTES_MAX));
         }
-        self.when_charged(len, move |call, charge| call.encode(message, len, charge));
+        self.when_charged(message.len, move |call, charge| call.encode(message, charge));
     }
 
     /// Calls `next` with the charge for an answer of so many bytes, once they fit.
     pub fn when_charged(mut self, bytes: usize, next: impl FnOnce(Call, Charge) + Send + 'static) {
-        // An answer as small as this has waited for room before its work began.
-        if bytes <= SHARE_BYTES_MIN || self.budget.fits(Resource::Responses, bytes) {
+        if self.fits(bytes) {
             let charge = self.charge(bytes);
             return next(self, charge);
         }
@@ -151,12 +160,18 @@ impl Call {
         self.after_stage(Stage::Queue, charge.map(Ok), next);
     }
 
-    fn encode(self, message: impl Message + 'static, len: usize, charge: Charge) {
+    fn fits(&self, bytes: usize) -> bool {
+        // An answer as small as this has waited for room before its work began.
+        bytes <= SHARE_BYTES_MIN || self.budget.fits(Resource::Responses, bytes)
+    }
+
+    fn encode(self, message: Unencoded, charge: Charge) {
+        let len = message.len;
         if len <= INLINE_ANSWER_BYTES_MAX {
-            return self.send(Encoded::new(&message, len, charge));
+            return self.send(message.encode(charge));
         }
         let length = if len > MEDIUM_ANSWER_BYTES_MAX { Length::Long } else { Length::Medium };
-        self.after_reader(length, move |_| Ok(Encoded::new(&message, len, charge)), Call::send);
+        self.after_reader(length, move |_| Ok(message.encode(charge)), Call::send);
     }
 
     /// Charges an answer of so many bytes to the call's connection.
@@ -201,8 +216,12 @@ impl Call {
         result: impl Future<Output = Result<T, Status>> + Send + 'static,
         next: impl FnOnce(Call, T) + Send + 'static,
     ) {
-        let bind = |value| -> Continuation { Box::new(move |call| next(call, value)) };
-        self.resume_in_task(Box::pin(result.map_ok(bind)));
+        // Boxed, because the block would otherwise hold the future twice.
+        let result = Box::pin(result);
+        self.resume_in_task(Box::pin(async move {
+            let value = result.await?;
+            Ok(Box::new(move |call| next(call, value)) as Continuation)
+        }));
     }
 
     /// Has no type parameters, because each kind of task compiles its own copy of tokio's harness.
@@ -228,7 +247,7 @@ impl Call {
                 call.after_reader(length, work, |call, response| {
                     let len = response.encoded_len();
                     charge.resize(len);
-                    call.encode(response, len, charge);
+                    call.encode(Unencoded::new(response, len), charge);
                 });
             });
         });
@@ -238,7 +257,7 @@ impl Call {
     /// second pass over it, but little memory.
     pub fn prefers_pieces(&self, bytes: usize) -> bool {
         if bytes <= PIECES_HELD * ANSWER_PIECE_BYTES {
-            return bytes > SHARE_BYTES_MIN && !self.budget.fits(Resource::Responses, bytes);
+            return !self.fits(bytes);
         }
         bytes.saturating_add(self.budget.unsent()) > CONNECTION_WHOLE_BYTES_MAX
             || !self.budget.is_ample_for(Resource::Responses, bytes)
@@ -361,7 +380,10 @@ impl Call {
         A: Message + 'static,
         F: Future<Output = Result<A, Status>> + Send + 'static,
     {
-        self.answer_charged_in_task(message, |request| method(request).map_ok(|it| (it, None)));
+        self.answer_later(decode(message).map(|request| -> PendingResponse {
+            let response = Box::pin(method(request));
+            Box::pin(async { Ok((Unencoded::measured(response.await?), None)) })
+        }));
     }
 
     /// Does the same for a method that only reads, and whose result may be long. If the result does
@@ -391,21 +413,31 @@ impl Call {
 
     /// Like [`Call::answer_in_task`], for a method that has charged its result. The charge lasts while
     /// the result waits for the client.
-    pub fn answer_charged_in_task<Q, A, F>(mut self, message: Bytes, method: impl FnOnce(Q) -> F)
+    pub fn answer_charged_in_task<Q, A, F>(self, message: Bytes, method: impl FnOnce(Q) -> F)
     where
         Q: Message + Default,
         A: Message + 'static,
         F: Future<Output = Result<(A, Option<Charge>), Status>> + Send + 'static,
     {
+        self.answer_later(decode(message).map(|request| -> PendingResponse {
+            let response = Box::pin(method(request));
+            Box::pin(async {
+                let (response, charge) = response.await?;
+                Ok((Unencoded::measured(response), charge))
+            })
+        }));
+    }
+
+    /// Has no type parameters, so that it is not compiled for each RPC.
+    fn answer_later(mut self, response: Result<PendingResponse, Status>) {
         self.request.end_progress();
-        let answer = match decode(message) {
-            Ok(request) => method(request),
+        let response = match response {
+            Ok(it) => OF_TASK.scope(self.origin().and_then(|it| it.audited.clone()), it),
             Err(status) => return self.refuse(&status),
         };
-        let answer = OF_TASK.scope(self.origin().and_then(|it| it.audited.clone()), answer);
-        self.resume_after(answer, |mut call, (response, charge)| {
+        self.resume_after(response, |mut call, (response, charge)| {
             call.result = charge.map(Box::new);
-            call.answer(Ok(response));
+            call.answer_unencoded(response);
         });
     }
 }

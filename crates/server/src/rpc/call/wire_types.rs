@@ -11,14 +11,15 @@ use std::cell::Cell;
 
 /// Returns the message without fields of a wrong type; nothing if something else is wrong with it.
 pub fn without<M: Message + Default>(message: &[u8]) -> Option<Bytes> {
+    // The copy reuses the decoder for `Bytes`. One for slices would double the code of every request.
+    without_by(message, &|bytes| M::decode(Bytes::copy_from_slice(bytes)).map(drop))
+}
+
+fn without_by(message: &[u8], check: &dyn Fn(&[u8]) -> Result<(), DecodeError>) -> Option<Bytes> {
     if message.len() > REPAIRED_BYTES_MAX {
         return None;
     }
-    let sound =
-        without_in(message, REPAIRED_DEPTH_MAX, &Cell::new(REPAIRED_FIELDS_MAX), &|bytes| {
-            M::decode(bytes).map(drop)
-        })?;
-    Some(sound.into())
+    without_in(message, REPAIRED_DEPTH_MAX, &Cell::new(REPAIRED_FIELDS_MAX), check).map(Bytes::from)
 }
 
 /// Does as [`without`] for a nested message; `check` decodes the outer message with this one inside.

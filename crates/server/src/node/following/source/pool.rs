@@ -6,9 +6,9 @@ use super::{FollowHost, SourceConnection};
 use crate::base::limits::{RELAY_CONNECT_TIMEOUT, RELAY_PROBE_TIMEOUT, SOURCE_PROBE_INTERVAL};
 use crate::rpc::call::status;
 use follow::{Error, Source};
-use futures_util::future::join_all;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tasks::join_few;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 use tracing::warn;
@@ -64,7 +64,7 @@ impl Pool {
         loop {
             sleep(SOURCE_PROBE_INTERVAL).await;
             let open = self.lock().open.clone();
-            join_all(open.into_iter().map(|connection| self.probe_one(connection))).await;
+            join_few(open.into_iter().map(|connection| self.probe_one(connection))).await;
             // A member that is not ready may get no call that would connect again. This connection is
             // not kept, because its calls would depend on the thread that copies the source.
             if self.failure().is_some() {

@@ -38,7 +38,7 @@ struct Unread {
 impl ReadAhead {
     pub(super) fn start(mut body: RecvStream) -> ReadAhead {
         let (shared, window) = (Arc::default(), body.flow_control().clone());
-        let task = tokio::spawn(copy(body, Arc::clone(&shared))).abort_handle();
+        let task = tasks::spawn(copy(body, Arc::clone(&shared))).abort_handle();
         ReadAhead { shared, window, task }
     }
 
