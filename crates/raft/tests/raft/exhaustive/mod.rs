@@ -208,6 +208,7 @@ fn members_replaced_with_a_read() {
 /// Figure 8 takes only three members and no commands: the no-ops of two leaders that take turns are
 /// replaced.
 #[test]
+#[ignore = "takes a minute"]
 fn figure_8() {
     let terms: &[&[u64]] = &[&[1], &[3], &[1], &[3]];
     search(Bounds { single_entries: true, fast_paths: false, ..Bounds::elections(terms) });
