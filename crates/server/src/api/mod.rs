@@ -27,6 +27,7 @@ mod monitor;
 mod outcome;
 mod overview;
 mod parts;
+mod piece_turns;
 mod piecewise;
 mod range_pages;
 mod reads;

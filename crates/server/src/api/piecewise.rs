@@ -5,6 +5,7 @@
 
 use super::access::authorize;
 use super::parts::{self, Measured};
+use super::piece_turns::next_turn;
 use super::range_pages::page_keys;
 use super::reads::{Read, estimate};
 use super::values::read_for;
@@ -189,19 +190,9 @@ async fn send(
 async fn send_complete(pieces: &mut Pieces, responses: &mut Responses) -> Result<(), Status> {
     while let Some(piece) = pieces.pop() {
         send_piece(piece, responses).await?;
-        next_turn().await;
+        next_turn(responses.budget.account.holder().user).await;
     }
     Ok(())
-}
-
-/// Lets the thread poll its sockets between any two pieces, whichever responses they belong to. A
-/// short request then waits for one piece, and not for one of each long response.
-async fn next_turn() {
-    thread_local! {
-        static TURN: Arc<tokio::sync::Mutex<()>> = Arc::default();
-    }
-    let _turn = TURN.with(Arc::clone).lock_owned().await;
-    tokio::task::yield_now().await;
 }
 
 /// Sends a piece of a long message.
