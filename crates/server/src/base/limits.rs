@@ -241,6 +241,11 @@ pub const NEWCOMER_THREAD_TURNS: usize = 32;
 pub const FIRST_CALL_TIME: Duration = Duration::from_secs(5);
 /// The connections without a user below which an idle one of the largest user is closed first.
 pub const ANONYMOUS_KEPT: usize = 8;
+/// The connections that a user keeps although the process is about to exceed its memory limit. The
+/// smallest margin covers their buffers.
+pub const CONNECTIONS_KEPT: usize = 200;
+/// Interval at which the memory of the process is measured while a user may have more than those.
+pub const SHEDDING_INTERVAL: Duration = Duration::from_millis(25);
 /// Interval at which calls of one connection are ended to make room for others.
 pub const REVOCATION_INTERVAL: Duration = Duration::from_millis(5);
 /// The part of its calls that is ended each time, as a divisor.

@@ -110,6 +110,7 @@ pub(super) fn start(
 fn start_periodic_tasks(control: &Handle, service: &Arc<Shared>, inbox: &NodeInbox) {
     tasks::spawn_on(control, crate::node::resources::follow(Arc::clone(service), inbox.clone()));
     tasks::spawn_on(control, Arc::clone(service).report_following(inbox.clone()));
+    tasks::spawn_on(control, crate::node::resources::shed_connections(Arc::clone(service)));
     tasks::spawn_on(control, crowding::watch(Arc::clone(service)));
     tasks::spawn_on(control, declared::keep_current(Arc::clone(service), inbox.clone()));
 }

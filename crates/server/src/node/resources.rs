@@ -1,10 +1,13 @@
 //! Keeps the budgets in step with the memory that the member has, and with its limit.
 
 use crate::base::limits::{
-    FIRST_RESPONSE_BYTES, FREED_MEMORY_BYTES, MEMORY_BASE_BYTES, MEMORY_MARGIN_MIN,
-    MEMORY_MARGIN_PART, RESIZE_INTERVAL, SPACE_INTERVAL,
+    CONNECTION_BYTES, CONNECTIONS_KEPT, FIRST_RESPONSE_BYTES, FREED_MEMORY_BYTES,
+    MEMORY_BASE_BYTES, MEMORY_MARGIN_MIN, MEMORY_MARGIN_PART, RESIZE_INTERVAL, SHEDDING_INTERVAL,
+    SPACE_INTERVAL,
 };
+use crate::base::logging::warnings::WarnInterval;
 use crate::base::os::{freed_memory, memory, process_stats};
+use crate::net::connections::shares::Resource;
 use crate::node::shared::Shared;
 use crate::node::space::note_limits;
 use crate::node::threads::inbox::NodeInbox;
@@ -13,6 +16,7 @@ use replica::{Input, NodeEvent};
 use std::sync::Arc;
 use std::time::Instant;
 use store::Usage;
+use tracing::warn;
 
 /// Runs for as long as the member does.
 pub async fn follow(member: Arc<Shared>, inbox: NodeInbox) {
@@ -45,9 +49,44 @@ fn free_memory(member: &Shared) -> isize {
     };
     let resident = process_stats::resident_bytes().unwrap_or_else(estimate);
     let expected = member.resources.shares.connections_before_a_response() * FIRST_RESPONSE_BYTES;
-    let margin = MEMORY_MARGIN_MIN.clamp(limit / MEMORY_MARGIN_PART, limit / 5);
     let signed = |bytes: u64| isize::try_from(bytes).unwrap_or(isize::MAX);
-    signed(limit - margin) - signed(resident + expected as u64)
+    signed(limit - margin(limit)) - signed(resident + expected as u64)
+}
+
+fn margin(limit: u64) -> u64 {
+    MEMORY_MARGIN_MIN.clamp(limit / MEMORY_MARGIN_PART, limit / 5)
+}
+
+/// Closes connections while the process grows into the last half of its margin. A connection is
+/// admitted with the memory that it needs when idle, and its buffers take three times that under
+/// load. No budget can stop hundreds of them that become busy together.
+pub async fn shed_connections(member: Arc<Shared>) {
+    let (shares, warnings, mut peak) = (&member.resources.shares, WarnInterval::new(), 0);
+    loop {
+        if shares.level(Resource::Connections).used <= CONNECTIONS_KEPT * CONNECTION_BYTES {
+            peak = 0;
+            tokio::time::sleep(SPACE_INTERVAL).await;
+            continue;
+        }
+        let limit = member.setup.memory().limit;
+        let resident = process_stats::resident_bytes().unwrap_or_default();
+        let excess = resident.saturating_sub(limit - margin(limit) / 2) as usize;
+        // Only growth counts, because the allocator keeps much of the freed memory for reuse.
+        if excess > peak
+            && let Some((user, closed)) =
+                shares.shed_connections((excess - peak).div_ceil(CONNECTION_BYTES))
+            && warnings.count(Instant::now()).is_some()
+        {
+            warn!(
+                user = &*String::from_utf8_lossy(&user),
+                closed,
+                "closing connections of the user with the most, because the member is about to \
+                 exceed its memory limit. Use fewer connections, or raise the limit"
+            );
+        }
+        peak = if excess == 0 { 0 } else { peak.max(excess) };
+        tokio::time::sleep(SHEDDING_INTERVAL).await;
+    }
 }
 
 fn follow_limit(member: &Shared, inbox: &NodeInbox) {

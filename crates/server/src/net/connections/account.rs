@@ -456,6 +456,22 @@ mod tests {
     }
 
     #[test]
+    fn shedding_closes_the_newest_idle_connections_of_the_largest_user() {
+        const KEPT: usize = crate::base::limits::CONNECTIONS_KEPT;
+        let all = accounts::<{ KEPT + 3 }>(std::array::from_fn(|n| if n == 0 { "b" } else { "a" }));
+        let closings = all.each_ref().map(|account| {
+            account.change(Resource::Connections, 0, STEP);
+            account.revocation(Resource::Connections, Priority::Normal)
+        });
+        let _renewals = all[KEPT + 2].revocation(Resource::LastingCalls, Priority::Reserved);
+        assert_eq!(all[0].shares.shed_connections(10), Some(("a".into(), 2)));
+        assert_eq!(all[0].shares.shed_connections(10), None);
+        let closed =
+            closings.into_iter().zip(0..).filter_map(|(it, n)| it.now_or_never().map(|()| n));
+        assert_eq!(Vec::from_iter(closed), [KEPT, KEPT + 1]);
+    }
+
+    #[test]
     fn user_with_a_rate_leaves_half_of_the_requests_to_others() {
         let [rated, other] = accounts(["a", "b"]);
         rated.note_rate(true);

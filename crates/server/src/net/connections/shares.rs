@@ -7,8 +7,8 @@
 
 use crate::base::fair_queue::Largest;
 use crate::base::limits::{
-    ANONYMOUS_KEPT, BUDGET_KEPT_PART, CONNECTION_BYTES, FIRST_RESPONSE_BYTES, FREE_MEMORY_PART,
-    REVOCATION_INTERVAL,
+    ANONYMOUS_KEPT, BUDGET_KEPT_PART, CONNECTION_BYTES, CONNECTIONS_KEPT, FIRST_RESPONSE_BYTES,
+    FREE_MEMORY_PART, REVOCATION_INTERVAL,
 };
 use crate::base::logging::warnings::WarnInterval;
 use crate::net::connections::account::{Account, Activity, User};
@@ -217,13 +217,11 @@ impl Shares {
         resource: Resource,
         of: Option<&[u8]>,
     ) -> Option<(Largest, Arc<Account>)> {
-        // Collected first, because the last handle of an account takes the lock when it is dropped.
-        let accounts: Vec<_> = self.holders().accounts.values().filter_map(Weak::upgrade).collect();
         let rank = |account: Arc<Account>| {
             let (user_amount, client_amount) = account.holdings(resource);
             (Largest { holder: account.holder(), user_amount, client_amount }, account)
         };
-        let holding = accounts.into_iter().filter(|it| it.held(resource) > 0).map(rank);
+        let holding = self.accounts().into_iter().filter(|it| it.held(resource) > 0).map(rank);
         holding.filter(|(it, _)| of.is_none_or(|user| it.holder.user == user)).max_by_key(
             |(it, account)| {
                 let activity =
@@ -276,6 +274,26 @@ impl Shares {
                 && account.activity(resource) == Some(Activity::Idle)
                 && account.revoke_some(resource)
         })
+    }
+
+    /// Closes up to so many connections of the user with the most, but leaves [`CONNECTIONS_KEPT`].
+    /// The least active go first, and of those the newest. Returns the user and their number.
+    pub fn shed_connections(&self, count_max: usize) -> Option<(Bytes, usize)> {
+        let resource = Resource::Connections;
+        let user = self.largest(resource, None)?.0.holder.user;
+        let mut open: Vec<_> = (self.accounts().into_iter())
+            .filter(|account| account.holder().user == user)
+            .filter_map(|account| Some((account.activity(resource)?, account)))
+            .collect();
+        open.sort_unstable_by_key(|(activity, account)| (*activity, Reverse(account.id)));
+        open.truncate(count_max.min(open.len().saturating_sub(CONNECTIONS_KEPT)));
+        let closed = open.iter().filter(|(_, account)| account.revoke_some(resource)).count();
+        (closed > 0).then_some((user, closed))
+    }
+
+    /// Returns a list, because the last handle of an account takes the lock when it is dropped.
+    fn accounts(&self) -> Vec<Arc<Account>> {
+        self.holders().accounts.values().filter_map(Weak::upgrade).collect()
     }
 
     pub(super) fn holders(&self) -> MutexGuard<'_, Holders> {

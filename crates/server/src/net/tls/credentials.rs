@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
+use tokio::task::JoinSet;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tracing::{debug, warn};
 
@@ -107,7 +108,10 @@ impl Credentials {
             (self.files.settings.side, self.thread.clone(), socket.detach().ok()?);
         let handshake = async move { self.handshake(socket.attach()?, protocols).await?.detach() };
         let timed = async { tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, handshake).await };
-        let why = match thread.spawn(timed).await.ok()? {
+        // The set aborts the handshake if the connection is closed for another, which ends its charge.
+        let mut task = JoinSet::new();
+        task.spawn_on(timed, &thread);
+        let why = match task.join_next().await?.ok()? {
             Ok(Ok(socket)) => return socket.attach().ok(),
             // Load balancers and probes connect only to see that the port is open.
             Ok(Err(error)) if is_hangup(&error) => {
