@@ -42,7 +42,17 @@ type Grants = BTreeMap<Bytes, Vec<LeaseId>>;
 #[derive(Default, PartialEq, Eq)]
 struct Refused {
     prefixes: BTreeSet<Bytes>,
+    /// The prefixes of other teams below those.
+    nested: Vec<Bytes>,
     users: BTreeSet<Bytes>,
+}
+
+impl Refused {
+    /// Returns the innermost prefix of a key, if that is refused.
+    fn prefix_of(&self, key: &[u8]) -> Option<&Bytes> {
+        let around = self.prefixes.iter().chain(&self.nested).filter(|it| key.starts_with(it));
+        around.max_by_key(|it| it.len()).filter(|it| self.prefixes.contains(*it))
+    }
 }
 
 impl Crowding {
@@ -51,8 +61,7 @@ impl Crowding {
     pub fn check_puts(&self, command: &Command) -> Result<(), Status> {
         let refused = self.refused.load();
         let Some(refused) = refused.as_ref() else { return Ok(()) };
-        let covers = |prefix: &&Bytes| command.puts().any(|put| put.key.starts_with(prefix));
-        refused.prefixes.iter().find(covers).map_or(Ok(()), |prefix| {
+        command.puts().find_map(|put| refused.prefix_of(&put.key)).map_or(Ok(()), |prefix| {
             Err(Status::resource_exhausted(format!(
                 "raft-kv: the history below the prefix {:?} nearly fills the store; its puts are \
                  refused until a compaction",
@@ -100,7 +109,13 @@ impl Crowding {
             leases.append(newer);
             *newer = leases;
         }
-        Refused { prefixes: crowding_prefixes(view, free), users }
+        let prefixes = crowding_prefixes(view, free);
+        let is_nested = |it: &&Bytes| {
+            !prefixes.contains(*it) && prefixes.iter().any(|outer| it.starts_with(outer))
+        };
+        let nested =
+            view.quotas().map(|(quota, _)| &quota.prefix).filter(is_nested).cloned().collect();
+        Refused { prefixes, nested, users }
     }
 
     fn publish(&self, refused: Refused, free: u64) {
@@ -111,7 +126,7 @@ impl Crowding {
         let names =
             |all: &BTreeSet<Bytes>| Vec::from_iter(all.iter().map(|it| key_text(it))).join(",");
         match &refused {
-            Some(Refused { prefixes, users }) => warn!(
+            Some(Refused { prefixes, users, .. }) => warn!(
                 prefixes = names(prefixes),
                 users = names(users),
                 free = mebibytes(free),
@@ -181,6 +196,14 @@ pub async fn watch(service: Arc<Shared>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn nested_team_is_not_refused_for_the_history_of_the_outer_one() {
+        let (prefixes, nested) = (["/a/".into()].into(), vec!["/a/in/".into()]);
+        let refused = Refused { prefixes, nested, ..Refused::default() };
+        let is_refused = |key: &str| refused.prefix_of(key.as_bytes()).is_some();
+        assert_eq!(["/a/k", "/a/in/k", "/b/k"].map(is_refused), [true, false, false]);
+    }
 
     #[test]
     fn equally_busy_teams_are_stopped_before_the_store_is_full() {
