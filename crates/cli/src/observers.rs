@@ -5,6 +5,7 @@
 use proto::members::HealthReport;
 use raft_kv_client::{Client, Code, Error, Txn};
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -78,8 +79,12 @@ pub(crate) async fn require_one_cluster(
     if result.is_ok() || shared == Shared::Members {
         return result;
     }
-    let responding = Vec::from_iter(ids.into_iter().map(|(_, endpoint)| endpoint));
-    require_same_ids(cluster_ids(session, &responding, Shared::Keys).await?.into_iter())
+    let responding = Vec::from_iter(ids.iter().map(|(_, endpoint)| endpoint.clone()));
+    let served = cluster_ids(session, &responding, Shared::Keys).await?;
+    // An endpoint without a quorum keeps its own id.
+    let of_keys =
+        |own: (u64, String)| served.iter().find(|it| it.1 == own.1).cloned().unwrap_or(own);
+    require_same_ids(ids.into_iter().map(of_keys))
 }
 
 /// Returns the cluster ids of several endpoints, and warns of endpoints that are too slow.
@@ -91,7 +96,12 @@ async fn cluster_ids(
     let (mut calls, mut ids, limit) = (JoinSet::new(), Vec::new(), session.dial_timeout());
     for endpoint in endpoints.iter().filter(|_| endpoints.len() > 1) {
         let (client, endpoint) = (session.client_of(endpoint)?, endpoint.clone());
+        let port = session.endpoint(&endpoint)?;
         let header = async move {
+            // The client would retry a closed port until the timeout.
+            if port.open_stream().await.is_err_and(|it| it.kind() != ErrorKind::TimedOut) {
+                return Ok(None);
+            }
             match shared {
                 Shared::Members => client.member_list(false).await.map(|it| it.header),
                 // A relay forwards this to its source, and it needs no permission.
@@ -100,18 +110,30 @@ async fn cluster_ids(
         };
         calls.spawn(async move { (timeout(limit, header).await, endpoint) });
     }
+    let mut denial = None;
     for (result, endpoint) in calls.join_all().await {
         match result {
             Ok(Ok(header)) => ids.extend(header.map(|it| (it.cluster_id, endpoint))),
-            // The command itself skips a closed port, and reports a refusal.
-            Ok(Err(_)) if shared == Shared::Members => {}
-            _ => print_error(format_args!(
+            _ if shared == Shared::Keys => {}
+            Ok(Err(Error::Refused {
+                code: Code::InvalidArgument | Code::Unauthenticated | Code::PermissionDenied,
+                message,
+            })) => denial = Some((endpoint, message)),
+            // A member that is starting, or a learner of etcd, serves no command either.
+            Ok(Err(_)) => {}
+            Err(_) => print_error(format_args!(
                 "Warning: cannot check that {endpoint} belongs to the same cluster as the other \
                  endpoints; if it is only slow, raise --dial-timeout."
             )),
         }
     }
-    Ok(ids)
+    match denial.zip(ids.first()) {
+        Some(((denying, message), (_, accepting))) => Err(Failure::error(format!(
+            "{denying} refuses a client that {accepting} accepts ({message}), so they may belong to \
+             different clusters; correct --endpoints"
+        ))),
+        None => Ok(ids),
+    }
 }
 
 /// Fails if these endpoints have different cluster ids.

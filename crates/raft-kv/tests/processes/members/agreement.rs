@@ -62,9 +62,9 @@ fn leader_with_the_shortest_retention_expires_nothing_and_is_reported() {
 #[test]
 fn separate_clusters_are_reported_by_their_join_and_by_commands() {
     block_on(async {
-        let (mut one, other) = tokio::join!(
+        let (mut one, mut other) = tokio::join!(
             Cluster::start(Kind::RaftKv, 1, &[]),
-            Cluster::start(Kind::RaftKv, 1, &[])
+            Cluster::start(Kind::RaftKv, 2, &[])
         );
         let member = &mut one.members[0];
         member.kill();
@@ -90,5 +90,11 @@ fn separate_clusters_are_reported_by_their_join_and_by_commands() {
             let output = run(&[], &format!("--endpoints={both} {words}")).await;
             assert_prints(&output, false, &["belong to different clusters"]);
         }
+        // The other cluster loses its quorum.
+        other.members[1].kill();
+        let words = format!("--endpoints={both} role add late");
+        assert_prints(&run(&[], &words).await, false, &["belong to different clusters"]);
+        crate::support::teams::add(&one).await;
+        assert_prints(&run(&[], &words).await, false, &["refuses a client"]);
     });
 }
