@@ -74,7 +74,7 @@ impl Error {
         // Silence permits a promotion without a fence, so an unknown error counts as a response.
         let is_outage =
             matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled)
-                || [texts::NO_LEADER, texts::TIMED_OUT, texts::DEADLINE_EXCEEDED]
+                || [texts::NO_LEADER, texts::TIMED_OUT, texts::DEADLINE_EXCEEDED, texts::LEARNER]
                     .iter()
                     .any(|it| text.starts_with(it));
         let is_refused =
@@ -169,6 +169,7 @@ mod tests {
         for (status, cause) in [
             (Status::unavailable("connection refused"), Cause::NoResponse),
             (Status::unknown("context deadline exceeded"), Cause::NoResponse),
+            (Status::failed_precondition(texts::LEARNER), Cause::NoResponse),
             (Status::invalid_argument("etcdserver: user name is empty"), Cause::Denied),
             (Status::unknown("auth: user not found"), Cause::Denied),
             (Status::invalid_argument("a reworded denial"), Cause::Refused),

@@ -46,6 +46,8 @@ pub const FUTURE_REVISION_END: &str = "is a future revision";
 pub const DEADLINE_EXCEEDED: &str = "context deadline exceeded";
 /// The beginning of etcd's errors for a request that no quorum has served.
 pub const TIMED_OUT: &str = "etcdserver: request timed out";
+/// A learner of etcd serves no such call, whether its cluster has a quorum or not.
+pub const LEARNER: &str = "etcdserver: rpc not supported for learner";
 
 /// The errors of authentication. Each reason follows one of the two prefixes.
 pub mod auth {
