@@ -53,8 +53,8 @@ pub struct Query {
 pub struct Loaded {
     /// The state.
     pub dataset: Dataset,
-    /// The names of the cluster's members at about that time.
-    pub member_names: Vec<String>,
+    /// The cluster's members at about that time.
+    pub members: Vec<replica::Member>,
     /// A Unix time at which the cluster had it, or shortly afterwards.
     pub second: u64,
     /// Whether it is the state at a time that no time record follows.
@@ -176,7 +176,7 @@ impl History {
             warnings,
             lost: replay.lost_values(),
             times: replay.times(),
-            member_names: replay.member_names(),
+            members: replay.members(),
         })
     }
 
@@ -263,7 +263,7 @@ impl History {
             warnings,
             lost: replay.lost_values(),
             times: replay.times(),
-            member_names: replay.member_names(),
+            members: replay.members(),
         })
     }
 

@@ -107,7 +107,7 @@ async fn restore(options: &Restore) -> Result<(), String> {
     let target = options.target.check(DEFAULT_BUMP)?;
     let source = options.state.archive.open()?.with_scratch(target.data_dir());
     let loaded = options.state.load(&source).await?;
-    options.target.refuse_split(&loaded.member_names)?;
+    options.target.refuse_split(&loaded.members)?;
     let (bumped, highest) =
         (target.bumped(loaded.dataset.store.revision()), source.highest_revision().await);
     target.write(loaded.dataset, &cli::local_time(loaded.second))?;

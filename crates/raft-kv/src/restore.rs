@@ -1,12 +1,14 @@
 //! The second half of every restore: the flags that describe the new member, and its directory.
 
 use cli::Progress;
-use replica::Dataset;
+use replica::{Dataset, Member};
 use server::{RestoreTarget, ServerName};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use store::Revision;
+
+const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 
 /// The member whose data directory is written. The flags are etcdutl's.
 #[derive(Debug, clap::Args)]
@@ -24,7 +26,7 @@ pub struct Target {
     #[arg(long, value_name = "TOKEN", default_value = "etcd-cluster")]
     initial_cluster_token: String,
     /// URLs at which peers reach this member
-    #[arg(long, value_name = "URLS", default_value = "http://localhost:2380")]
+    #[arg(long, value_name = "URLS", default_value = DEFAULT_PEER_URL)]
     initial_advertise_peer_urls: String,
     /// Raise the revision by this much, so that no revision that clients have seen is reused
     #[arg(long, value_name = "REVISIONS")]
@@ -72,16 +74,22 @@ impl Target {
         Ok(CheckedTarget { member: RestoreTarget::new(flags.collect())?, bump })
     }
 
-    /// Lets only one of the old members, which had these `names`, become a cluster of its own
+    /// Lets only one of the old `members` become a cluster of its own
     /// without `--initial-cluster`. It is the first by name, which scripts and the chart restore
     /// before the others join it.
     ///
     /// # Errors
-    /// When this is another of those members.
-    pub fn refuse_split(&self, names: &[String]) -> Result<(), String> {
-        let Target { name, initial_cluster, .. } = self;
-        let first = names.iter().min_by_key(|it| (it.as_str() != "default", it.as_str()));
-        if initial_cluster.is_some() || !names.contains(name) || first == Some(name) {
+    /// When this is another of those members, by its name or else by its peer URL.
+    pub fn refuse_split(&self, members: &[Member]) -> Result<(), String> {
+        let urls = Vec::from_iter(self.initial_advertise_peer_urls.split(','));
+        // The default URL stands for no member, so a restore without flags always works.
+        let is_given = |url: &String| url != DEFAULT_PEER_URL && urls.contains(&url.as_str());
+        let own = (members.iter().find(|it| it.name == self.name))
+            .or_else(|| members.iter().find(|it| it.peer_urls.iter().any(is_given)));
+        let Some(Member { name, .. }) = own else { return Ok(()) };
+        let names = Vec::from_iter(members.iter().map(|it| it.name.as_str()));
+        let first = names.iter().min_by_key(|it| (**it != "default", **it));
+        if self.initial_cluster.is_some() || first == Some(&name.as_str()) {
             return Ok(());
         }
         Err(format!(

@@ -134,10 +134,9 @@ impl Replay {
         view.retry_lost(&[self.lost.clone(), view.cache().inherited()].concat())
     }
 
-    /// Returns the names of the members that have ever started.
-    pub fn member_names(&self) -> Vec<String> {
-        let members = self.state.member_list();
-        members.all.iter().map(|it| it.name.clone()).filter(|name| !name.is_empty()).collect()
+    /// Returns the members that have ever started.
+    pub fn members(&self) -> Vec<crate::Member> {
+        self.state.member_list().all.iter().filter(|it| !it.name.is_empty()).cloned().collect()
     }
 
     /// Returns the time records up to the last applied entry, including those of expired states.

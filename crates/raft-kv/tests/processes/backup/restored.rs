@@ -61,6 +61,12 @@ fn term_rises_with_each_restore_of_a_snapshot_or_an_archive() {
             let words = format!("{newest} --name={name} --data-dir={}", alone.display());
             assert_prints(&run(&[], &words).await, succeeds, &[text]);
         }
+        let Member { folder: second, peer_port, .. } = &cluster.members[1];
+        let unnamed = format!(
+            "{newest} --initial-advertise-peer-urls=http://127.0.0.1:{peer_port} --data-dir={}",
+            second.join("unnamed").display()
+        );
+        assert_prints(&run(&[], &unnamed).await, false, &["separate cluster"]);
         for words in [&newest, &format!("{newest} --to-revision=1"), &snapshot, &snapshot] {
             replace_leader(&mut cluster).await;
             let before = id_and_term(&mut cluster.members[0]).await;
