@@ -39,7 +39,7 @@ pub(super) enum Activity {
 #[derive(Default)]
 pub(super) struct User {
     name: Bytes,
-    held: Amounts,
+    pub(super) held: Amounts,
     /// The bytes for which its calls wait.
     wanted: Amounts,
     /// Whether it has a rate. Its requests may then hold their memory for long.
@@ -261,7 +261,7 @@ impl Account {
         let (max, (user, _)) = (self.shares.max(resource), self.holdings(resource));
         resource != Resource::Connections
             && user.saturating_add(bytes) <= USER_BYTES_MIN.min(max / USER_PART)
-            && self.shares.level(resource).used + bytes <= max
+            && self.shares.has_minimums_left(resource, bytes)
     }
 
     /// Returns whether so many more bytes fit, and no smaller user waits for the same budget. That one's
@@ -469,6 +469,16 @@ mod tests {
         let closed =
             closings.into_iter().zip(0..).filter_map(|(it, n)| it.now_or_never().map(|()| n));
         assert_eq!(Vec::from_iter(closed), [KEPT, KEPT + 1]);
+    }
+
+    #[test]
+    fn other_users_share_a_minimum_of_a_budget_that_one_has_overdrawn() {
+        let (resource, [large, others @ ..]) = (Resource::Results, accounts(["a", "b", "c", "d"]));
+        let max = large.shares.max(resource);
+        large.change(resource, 0, 2 * max);
+        assert!(!large.may_take(resource, STEP) && others[0].may_take(resource, MIB));
+        fill(others.each_ref(), resource);
+        assert_eq!(large.shares.level(resource).used, 2 * max + max / USER_PART);
     }
 
     #[test]

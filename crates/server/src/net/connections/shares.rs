@@ -8,7 +8,7 @@
 use crate::base::fair_queue::Largest;
 use crate::base::limits::{
     ANONYMOUS_KEPT, BUDGET_KEPT_PART, CONNECTION_BYTES, CONNECTIONS_KEPT, FIRST_RESPONSE_BYTES,
-    FREE_MEMORY_PART, REVOCATION_INTERVAL,
+    FREE_MEMORY_PART, REVOCATION_INTERVAL, USER_PART,
 };
 use crate::base::logging::warnings::WarnInterval;
 use crate::net::connections::account::{Account, Activity, User};
@@ -168,6 +168,18 @@ impl Shares {
         let before = self.used_before_shortage[resource as usize].load(Relaxed);
         let kept = (before + max / BUDGET_KEPT_PART).saturating_sub(used);
         Level { resource, used, free: max.saturating_sub(used).min(free_memory.max(kept)) }
+    }
+
+    /// Returns whether the minimums of users may take so many more bytes. Results that are larger
+    /// than estimated can overdraw a budget; the other users then still share a part of its size.
+    pub(super) fn has_minimums_left(&self, resource: Resource, bytes: usize) -> bool {
+        let (used, max) = (self.used[resource as usize].load(Relaxed), self.max(resource));
+        if used + bytes <= max {
+            return true;
+        }
+        let held = |user: Arc<User>| user.held[resource as usize].load(Relaxed);
+        let largest = self.holders().users.values().filter_map(Weak::upgrade).map(held).max();
+        used.saturating_sub(largest.unwrap_or(0)) + bytes <= max / USER_PART
     }
 
     /// Returns the bytes that all budgets use, and those that are kept for first responses.
