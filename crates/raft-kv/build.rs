@@ -42,7 +42,7 @@ fn main() {
 fn slow_profile() -> Option<String> {
     let out = std::env::var("OUT_DIR").ok()?;
     let profile = out.rsplit_once("/build/")?.0.rsplit('/').next()?;
-    let is_optimised = std::env::var("OPT_LEVEL").is_ok_and(|level| level == "3");
+    let is_optimised = std::env::var("OPT_LEVEL").is_ok_and(|level| level == "2" || level == "3");
     (profile != "release" || !is_optimised).then(|| profile.to_owned())
 }
 
