@@ -76,7 +76,7 @@ pub(crate) struct Leases {
     revoking: BTreeMap<LeaseId, usize>,
     /// The leases among them that have expired. While there are any, no others are revoked for that.
     expiring: BTreeSet<LeaseId>,
-    /// Those of a leadership that has ended, with its term. The next leader may commit the entries.
+    /// The expiring leases of an ended leadership, with its term. A successor may commit them.
     expiring_earlier: BTreeSet<(Term, LeaseId)>,
     /// The number of those that have gone so far.
     pub(crate) expired: u64,
