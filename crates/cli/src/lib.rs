@@ -164,6 +164,9 @@ fn shared_by(command: &Command) -> Option<Shared> {
         // These compare after printing, because their output shows which endpoint is wrong.
         Command::Endpoint(_) => None,
         Command::Member(arguments::MemberCommand::List { .. }) => Some(Shared::Keys),
+        Command::Member(
+            arguments::MemberCommand::Wait { .. } | arguments::MemberCommand::CanStop { .. },
+        ) => Some(Shared::MembersAndCa),
         Command::Member(_) | Command::MoveLeader { .. } | Command::Downgrade(_) => {
             Some(Shared::Members)
         }

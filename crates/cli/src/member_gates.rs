@@ -98,7 +98,7 @@ pub(crate) async fn wait(session: &Session, name: &str) -> Result<(), Failure> {
         }
         if is_done {
             // An endpoint may have been down at the beginning.
-            return require_one_cluster(session, &session.endpoints, Shared::Members).await;
+            return require_one_cluster(session, &session.endpoints, Shared::MembersAndCa).await;
         }
     }
     Err(Failure::error(format!(

@@ -3,15 +3,20 @@
 //! A member that is cut off responds too, and sees nothing but failures. So all endpoints are asked.
 
 use proto::members::HealthReport;
-use raft_kv_client::{Client, Code, Error, Txn};
+use raft_kv_client::transport::Endpoint;
+use raft_kv_client::{Client, Code, Error, HandshakeFailure, Txn};
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
+use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::failure::Failure;
 use crate::session::Session;
 use crate::stdio::print_error;
+
+/// The wait for a response, after which a second connection checks the endpoint's port.
+const PROBE_DELAY: Duration = Duration::from_millis(100);
 
 /// The property that the endpoints of a command must share.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -20,6 +25,9 @@ pub(crate) enum Shared {
     Keys,
     /// The list of members. A relay has its own.
     Members,
+    /// The list of members, and a trusted CA. A gate would otherwise report the health of a member
+    /// with the same name in another cluster.
+    MembersAndCa,
 }
 
 /// A client of each endpoint.
@@ -74,9 +82,10 @@ pub(crate) async fn require_one_cluster(
     shared: Shared,
 ) -> Result<(), Failure> {
     // The members' own ids come first, because they need no quorum.
-    let ids = cluster_ids(session, endpoints, Shared::Members).await?;
+    let first = if shared == Shared::Keys { Shared::Members } else { shared };
+    let ids = cluster_ids(session, endpoints, first).await?;
     let result = require_same_ids(ids.iter().cloned());
-    if result.is_ok() || shared == Shared::Members {
+    if result.is_ok() || shared != Shared::Keys {
         return result;
     }
     let responding = Vec::from_iter(ids.iter().map(|(_, endpoint)| endpoint.clone()));
@@ -87,7 +96,7 @@ pub(crate) async fn require_one_cluster(
     require_same_ids(ids.into_iter().map(of_keys))
 }
 
-/// Returns the cluster ids of several endpoints, and warns of endpoints that are too slow.
+/// Returns the cluster ids of several endpoints, and warns of endpoints that cannot be checked.
 async fn cluster_ids(
     session: &Session,
     endpoints: &[String],
@@ -97,43 +106,81 @@ async fn cluster_ids(
     for endpoint in endpoints.iter().filter(|_| endpoints.len() > 1) {
         let (client, endpoint) = (session.client_of(endpoint)?, endpoint.clone());
         let port = session.endpoint(&endpoint)?;
-        let header = async move {
-            // The client would retry a closed port until the timeout.
-            if port.open_stream().await.is_err_and(|it| it.kind() != ErrorKind::TimedOut) {
-                return Ok(None);
-            }
-            match shared {
-                Shared::Members => client.member_list(false).await.map(|it| it.header),
-                // A relay forwards this to its source, and it needs no permission.
-                Shared::Keys => client.txn(Txn::new()).await.map(|it| it.header),
-            }
-        };
-        calls.spawn(async move { (timeout(limit, header).await, endpoint) });
+        let id = ask_cluster_id(client, port, shared);
+        calls.spawn(async move { (timeout(limit, id).await, endpoint) });
     }
-    let mut denial = None;
+    let mut conflict = None;
     for (result, endpoint) in calls.join_all().await {
         match result {
-            Ok(Ok(header)) => ids.extend(header.map(|it| (it.cluster_id, endpoint))),
+            Ok(Reply::Id(id)) => ids.extend(id.map(|id| (id, endpoint))),
             _ if shared == Shared::Keys => {}
-            Ok(Err(Error::Refused {
+            Ok(Reply::Failed(Error::Refused {
                 code: Code::InvalidArgument | Code::Unauthenticated | Code::PermissionDenied,
                 message,
-            })) => denial = Some((endpoint, message)),
+            })) => conflict = Some((endpoint, "refuses", message)),
+            Ok(Reply::Failed(Error::Unreachable { .. })) | Err(_) => {
+                warn_unchecked(&endpoint, "if it is only slow, raise --dial-timeout");
+            }
             // A member that is starting, or a learner of etcd, serves no command either.
-            Ok(Err(_)) => {}
-            Err(_) => print_error(format_args!(
-                "Warning: cannot check that {endpoint} belongs to the same cluster as the other \
-                 endpoints; if it is only slow, raise --dial-timeout."
-            )),
+            Ok(Reply::Failed(_)) => {}
+            Ok(Reply::NoConnection(error)) => {
+                match error.get_ref().and_then(|it| it.downcast_ref::<HandshakeFailure>()) {
+                    Some(tls) if shared == Shared::MembersAndCa && tls.is_untrusted_ca() => {
+                        conflict = Some((endpoint, "shares no CA with", tls.to_string()));
+                    }
+                    Some(tls) => warn_unchecked(&endpoint, &tls.to_string()),
+                    None => {}
+                }
+            }
         }
     }
-    match denial.zip(ids.first()) {
-        Some(((denying, message), (_, accepting))) => Err(Failure::error(format!(
-            "{denying} refuses a client that {accepting} accepts ({message}), so they may belong to \
+    match conflict.zip(ids.first()) {
+        Some(((endpoint, verb, cause), (_, accepting))) => Err(Failure::error(format!(
+            "{endpoint} {verb} a client that {accepting} accepts ({cause}), so they may belong to \
              different clusters; correct --endpoints"
         ))),
         None => Ok(ids),
     }
+}
+
+/// The result of a request for an endpoint's cluster id.
+enum Reply {
+    Id(Option<u64>),
+    Failed(Error),
+    NoConnection(io::Error),
+}
+
+/// Requests the cluster id. If the response is late, also probes the port, because the client
+/// retries a failed connection until its timeout, and reports the cause only as text.
+async fn ask_cluster_id(client: Client, port: Endpoint, shared: Shared) -> Reply {
+    let mut call = std::pin::pin!(async {
+        let header = if shared == Shared::Keys {
+            // A relay forwards this to its source, and it needs no permission.
+            client.txn(Txn::new()).await.map(|it| it.header)
+        } else {
+            client.member_list(false).await.map(|it| it.header)
+        };
+        header.map_or_else(Reply::Failed, |header| Reply::Id(header.map(|it| it.cluster_id)))
+    });
+    let probe = async {
+        let error = port.open_stream().await.err();
+        error.filter(|it| it.kind() != ErrorKind::TimedOut).map(Reply::NoConnection)
+    };
+    match timeout(PROBE_DELAY, &mut call).await {
+        Ok(reply @ Reply::Failed(Error::Unreachable { .. })) => probe.await.unwrap_or(reply),
+        Ok(reply) => reply,
+        Err(_) => tokio::select! {
+            reply = call => reply,
+            Some(reply) = probe => reply,
+        },
+    }
+}
+
+fn warn_unchecked(endpoint: &str, detail: &str) {
+    print_error(format_args!(
+        "Warning: cannot check that {endpoint} belongs to the same cluster as the other endpoints; \
+         {detail}."
+    ));
 }
 
 /// Fails if these endpoints have different cluster ids.

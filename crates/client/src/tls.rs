@@ -159,8 +159,8 @@ impl Connector {
         };
         let result = timeout_at(deadline, handshake).await;
         result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(|error| {
-            let cause = failure::describe(&error, self.tls.files.identity.is_some());
-            io::Error::new(error.kind(), HandshakeFailure(cause))
+            let failure = HandshakeFailure::new(&error, self.tls.files.identity.is_some());
+            io::Error::new(error.kind(), failure)
         })
     }
 }

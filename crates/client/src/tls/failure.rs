@@ -6,18 +6,40 @@ use rustls::{AlertDescription as Alert, CertificateError, Error};
 
 /// The error inside an [`io::Error`] if the server has accepted the connection, and TLS has then failed.
 #[derive(Debug)]
-pub struct HandshakeFailure(pub(super) String);
+pub struct HandshakeFailure {
+    cause: String,
+    is_untrusted_ca: bool,
+}
+
+impl HandshakeFailure {
+    pub(super) fn new(error: &io::Error, has_identity: bool) -> HandshakeFailure {
+        use CertificateError::{BadSignature, UnknownIssuer};
+        let is_untrusted_ca = matches!(
+            error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()),
+            Some(
+                Error::InvalidCertificate(UnknownIssuer | BadSignature)
+                    | Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError)
+            )
+        );
+        HandshakeFailure { cause: describe(error, has_identity), is_untrusted_ca }
+    }
+
+    /// Returns whether the client or the server does not trust the CA of the other's certificate.
+    pub fn is_untrusted_ca(&self) -> bool {
+        self.is_untrusted_ca
+    }
+}
 
 impl std::fmt::Display for HandshakeFailure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "TLS handshake failed: {}", self.0)
+        write!(f, "TLS handshake failed: {}", self.cause)
     }
 }
 
 impl std::error::Error for HandshakeFailure {}
 
 /// Names the check that failed. `has_identity` tells whether there is a client certificate.
-pub(super) fn describe(error: &io::Error, has_identity: bool) -> String {
+fn describe(error: &io::Error, has_identity: bool) -> String {
     let Some(error) = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) else {
         return match error.kind() {
             ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {

@@ -4,6 +4,7 @@ use crate::support::archive::{Archive, until_archived};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member};
 use crate::support::command::{assert_prints, client, put, run, stdout};
+use crate::support::pki::{Ca, fields, secured, start};
 use crate::support::store::until;
 
 #[test]
@@ -96,5 +97,34 @@ fn separate_clusters_are_reported_by_their_join_and_by_commands() {
         assert_prints(&run(&[], &words).await, false, &["belong to different clusters"]);
         crate::support::teams::add(&one).await;
         assert_prints(&run(&[], &words).await, false, &["refuses a client"]);
+    });
+}
+
+#[test]
+fn failed_handshake_is_a_warning_and_only_another_ca_fails_the_gates() {
+    block_on(async {
+        let ca = Ca::new();
+        let (mut one, mut other) = (secured(&ca, 1, &[]), secured(&Ca::new(), 1, &[]));
+        tokio::join!(start(&mut one), start(&mut other));
+        let (own, foreign) = (one.members[0].endpoint(), other.members[0].endpoint());
+        let folder = one.members[0].folder.display();
+        ca.sign(&fields("client", 2)).write(&one.members[0].folder.join("client"));
+        let beside = async |second: &str, words: &str| {
+            let words = format!(
+                "--cacert={folder}/ca.crt --cert={folder}/client.crt --key={folder}/client.key \
+                 --dial-timeout=30s --command-timeout=60s --endpoints={own},{second} {words}"
+            );
+            run(&[], &words).await
+        };
+        for gate in ["member wait m1", "member can-stop m1"] {
+            assert_prints(&beside(&foreign, gate).await, false, &["shares no CA"]);
+        }
+        let warning = ["Warning: cannot check", "TLS handshake failed"];
+        assert_prints(&beside(&foreign, "role list").await, true, &warning);
+        // The certificate has the right CA, but is not valid for this name.
+        let alias = own.replace("127.0.0.1", "localhost");
+        assert_prints(&beside(&alias, "member wait m1").await, true, &warning);
+        other.members[0].kill();
+        stdout(beside(&foreign, "member wait m1").await);
     });
 }
