@@ -3,7 +3,7 @@
 use crate::base::fair_queue::Holder;
 use crate::base::limits::{
     FIRST_CALL_TIME, NEWCOMER_THREAD_TURNS, NEWCOMER_TIME, RESERVED_CALLS_PART,
-    REVOCATION_INTERVAL, REVOKED_PART, SHARE_BYTES_MIN, USER_BYTES_MIN, USER_PART,
+    REVOCATION_INTERVAL, REVOKED_PART, SHARE_BYTES_MIN,
 };
 use crate::net::connections::shares::{Amounts, Resource, Shares};
 use bytes::Bytes;
@@ -258,9 +258,9 @@ impl Account {
     /// Returns whether the user may have so many more bytes in spite of a shortage. That can shrink a
     /// budget to the holding of another user, whose calls may not release it for long.
     pub fn is_within_user_minimum(&self, resource: Resource, bytes: usize) -> bool {
-        let (max, (user, _)) = (self.shares.max(resource), self.holdings(resource));
+        let (user, _) = self.holdings(resource);
         resource != Resource::Connections
-            && user.saturating_add(bytes) <= USER_BYTES_MIN.min(max / USER_PART)
+            && user.saturating_add(bytes) <= self.shares.user_minimum(resource)
             && self.shares.has_minimums_left(resource, bytes)
     }
 
@@ -406,6 +406,7 @@ fn forget_if_last(shares: &Shares, user: &Arc<User>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::limits::USER_BYTES_MIN;
     use crate::settings::memory::MemoryBudgets;
     use futures_util::FutureExt;
 
@@ -472,13 +473,18 @@ mod tests {
     }
 
     #[test]
-    fn other_users_share_a_minimum_of_a_budget_that_one_has_overdrawn() {
-        let (resource, [large, others @ ..]) = (Resource::Results, accounts(["a", "b", "c", "d"]));
-        let max = large.shares.max(resource);
-        large.change(resource, 0, 2 * max);
-        assert!(!large.may_take(resource, STEP) && others[0].may_take(resource, MIB));
+    fn minimums_share_half_of_a_budget_that_several_users_have_overdrawn() {
+        let [first, second, small, others @ ..] =
+            accounts(["a", "b", "c", "d", "e", "f", "g", "h", "i"]);
+        let (resource, shares) = (Resource::Results, &first.shares);
+        let max = shares.max(resource);
+        first.change(resource, 0, max);
+        second.change(resource, 0, max);
+        fill([&small], resource);
+        assert_eq!(small.held(resource), USER_BYTES_MIN);
+        assert!(!first.may_take(resource, STEP) && others[0].may_take(resource, MIB));
         fill(others.each_ref(), resource);
-        assert_eq!(large.shares.level(resource).used, 2 * max + max / USER_PART);
+        assert_eq!(shares.level(resource).used, 2 * (max - USER_BYTES_MIN) + max / 2);
     }
 
     #[test]

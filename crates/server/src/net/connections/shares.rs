@@ -8,7 +8,7 @@
 use crate::base::fair_queue::Largest;
 use crate::base::limits::{
     ANONYMOUS_KEPT, BUDGET_KEPT_PART, CONNECTION_BYTES, CONNECTIONS_KEPT, FIRST_RESPONSE_BYTES,
-    FREE_MEMORY_PART, REVOCATION_INTERVAL, USER_PART,
+    FREE_MEMORY_PART, REVOCATION_INTERVAL, USER_BYTES_MIN, USER_PART,
 };
 use crate::base::logging::warnings::WarnInterval;
 use crate::net::connections::account::{Account, Activity, User};
@@ -170,16 +170,23 @@ impl Shares {
         Level { resource, used, free: max.saturating_sub(used).min(free_memory.max(kept)) }
     }
 
+    /// Returns the bytes of a budget that each user may have in spite of a shortage.
+    pub(super) fn user_minimum(&self, resource: Resource) -> usize {
+        USER_BYTES_MIN.min(self.max(resource) / USER_PART)
+    }
+
     /// Returns whether the minimums of users may take so many more bytes. Results that are larger
-    /// than estimated can overdraw a budget; the other users then still share a part of its size.
+    /// than estimated can overdraw a budget. The minimums then share half of its size, and each user
+    /// counts with at most its minimum, so that its excess takes nothing from the others.
     pub(super) fn has_minimums_left(&self, resource: Resource, bytes: usize) -> bool {
         let (used, max) = (self.used[resource as usize].load(Relaxed), self.max(resource));
         if used + bytes <= max {
             return true;
         }
-        let held = |user: Arc<User>| user.held[resource as usize].load(Relaxed);
-        let largest = self.holders().users.values().filter_map(Weak::upgrade).map(held).max();
-        used.saturating_sub(largest.unwrap_or(0)) + bytes <= max / USER_PART
+        let minimum = self.user_minimum(resource);
+        let held = |user: Arc<User>| user.held[resource as usize].load(Relaxed).min(minimum);
+        let taken: usize = self.holders().users.values().filter_map(Weak::upgrade).map(held).sum();
+        taken + bytes <= max / 2
     }
 
     /// Returns the bytes that all budgets use, and those that are kept for first responses.
