@@ -10,7 +10,7 @@
 //! | `RAFT_KV_MEMBERS=etcd` | etcd in the place of our members, to test the test |
 
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use proto::etcdserverpb as pb;
 use sim::check::linearizability::{self, Answer, Operation};
@@ -19,7 +19,8 @@ use tonic::{Status, TimeoutExpired};
 
 use crate::support::cluster::{Cluster, Kind, wait_until_member_serves};
 use crate::support::history::{Load, Recording};
-use crate::support::kv::{Connection, was_never_sent};
+use crate::support::kv::{Connection, put_request, status, was_never_sent};
+use crate::support::store::until;
 use crate::support::{block_on, count_from_env, distant, print_note, seed};
 
 /// Timeout after which a request counts as hanging.
@@ -169,6 +170,30 @@ async fn pause_leader(cluster: &Cluster, load: &Load) {
     tokio::time::sleep(PAUSE).await;
     cluster.members[leader].resume();
     load.progress(500).await;
+}
+
+#[test]
+fn raised_election_timeout_delays_the_replacement_of_a_paused_leader() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 3, &["--election-timeout=3000"]).await;
+        let leader = cluster.leader().await;
+        let connection = Connection::new(&cluster.members[leader].endpoint(), ANSWER_LIMIT);
+        // The put resets a follower's timer after this instant, so delays only add to the time.
+        let began = Instant::now();
+        let put = connection.put(put_request("key", "value")).await.unwrap();
+        let term = put.header.unwrap().raft_term;
+        cluster.members[leader].pause();
+        let follower = cluster.members[(leader + 1) % 3].endpoint();
+        // The default timeout would have caused an election by then.
+        let bound = Duration::from_secs(2);
+        until("the bound has passed", async || {
+            let has_new_term = status(&follower).await.is_some_and(|it| it.raft_term > term);
+            let waited = began.elapsed();
+            assert!(!has_new_term || waited >= bound, "an election began after {waited:?}");
+            waited >= bound
+        })
+        .await;
+    });
 }
 
 async fn kill_leader(cluster: &mut Cluster, load: &Load) {
