@@ -56,9 +56,10 @@ impl Data {
         value.into()
     }
 
-    /// Puts all keys, and returns the last revision.
+    /// Puts all keys, and returns the last revision. Up to 32 MiB are written in the order of their
+    /// numbers. Data files are cut in the order of revisions, so key 0 is then in the oldest file,
+    /// and values over 8 MiB apart are in different files.
     async fn fill(self, member: &Member) -> i64 {
-        const CLIENTS: usize = 4;
         let (connection, step) = (connect(member), (MIB / 2 / self.value_bytes).min(128));
         until("values are separate", async || sum(member, &["raftkv_feature_level"]) >= 14.0).await;
         let put = |number| pb::PutRequest {
@@ -66,8 +67,8 @@ impl Data {
             value: self.value(number),
             ..Default::default()
         };
-        let client = async |client: usize| {
-            for first in (client * step..self.keys).step_by(CLIENTS * step) {
+        let client = async |client: usize, clients: usize| {
+            for first in (client * step..self.keys).step_by(clients * step) {
                 let puts =
                     (first..self.keys.min(first + step)).map(|n| op(Request::RequestPut(put(n))));
                 connection
@@ -76,7 +77,11 @@ impl Data {
                     .unwrap();
             }
         };
-        tokio::join!(client(0), client(1), client(2), client(3));
+        if self.keys * self.value_bytes <= 32 * MIB {
+            client(0, 1).await;
+        } else {
+            tokio::join!(client(0, 4), client(1, 4), client(2, 4), client(3, 4));
+        }
         connection.range(get(0)).await.unwrap().header.unwrap().revision
     }
 

@@ -242,8 +242,8 @@ fn sole_member_takes_the_values_of_bad_files_from_its_log() {
         member.set_flag("memory-limit", "64MiB");
         member.start();
         wait_until_member_serves(member).await;
-        let (hanging, failing) =
-            (holder(member, &data.value(0)).0, holder(member, &data.value(150)).0);
+        let [hanging, failing, flipped] = [0, 150, 300].map(|n| holder(member, &data.value(n)).0);
+        assert!(hanging != failing && failing != flipped && flipped != hanging);
         flip(member, &data.value(300));
         [&hanging, &failing].into_iter().for_each(|path| std::fs::remove_file(path).unwrap());
         assert!(std::process::Command::new("mkfifo").arg(&hanging).status().unwrap().success());
