@@ -106,7 +106,12 @@ impl Account {
     /// that user has its share of the connections already.
     #[inline]
     pub fn identify(&self, name: &[u8]) -> bool {
-        self.state().user.name == name || self.admit_user(name)
+        self.belongs_to(name) || self.admit_user(name)
+    }
+
+    #[inline]
+    pub(super) fn belongs_to(&self, user: &[u8]) -> bool {
+        self.state().user.name == user
     }
 
     /// Notes that the connection has had no response, or that this has ended.
@@ -141,7 +146,7 @@ impl Account {
         let resource = Resource::Connections;
         let fits = self.fits(resource, 0, Priority::Normal)
             || self.revoke_from_larger(resource, 0)
-            || self.shares.close_idle(Some(name), Some(self));
+            || self.shares.close_idle(name, Some(self));
         if !fits {
             self.change_user(b"");
             self.closing.notify_one();
@@ -175,19 +180,22 @@ impl Account {
 
     /// Waits for the turns that a newcomer gets on the thread of TLS handshakes, if it needs one, and
     /// then on this one. Nothing is closed while the budget is ample, so then it needs none.
+    ///
+    /// The wait does not keep the account. Closed connections would otherwise pile up, and slow down
+    /// each search for a holder, which makes the turns longer still.
     pub async fn count_first_turns(self: Arc<Self>, handshakes: Option<Handle>) {
-        let turns = async || {
-            for _ in 0..NEWCOMER_THREAD_TURNS {
-                tokio::task::yield_now().await;
-            }
-        };
-        if !self.shares.level(Resource::Connections).is_ample_for(0) {
+        let is_ample = self.shares.level(Resource::Connections).is_ample_for(0);
+        let account = Arc::downgrade(&self);
+        drop(self);
+        if !is_ample {
             if let Some(thread) = handshakes {
-                let _ = thread.spawn(async move { turns().await }).await;
+                let _ = thread.spawn(first_turns(Weak::clone(&account))).await;
             }
-            turns().await;
+            first_turns(Weak::clone(&account)).await;
         }
-        self.has_had_turns.store(true, Relaxed);
+        if let Some(account) = account.upgrade() {
+            account.has_had_turns.store(true, Relaxed);
+        }
     }
 
     /// Returns the bytes that the connection holds.
@@ -209,12 +217,16 @@ impl Account {
             let ranks = (place, Priority::Reserved, 0)..=(place, last, u64::MAX);
             state.revocable.range(ranks).next().is_some()
         };
-        let has_calls = [Resource::LastingCalls, Resource::Requests, Resource::Responses];
         has(resource, Priority::Normal).then(|| match () {
             () if has(Resource::LastingCalls, Priority::Reserved) => Activity::Renewals,
-            () if has_calls.iter().any(|it| self.held(*it) > 0) => Activity::Calls,
+            () if self.has_calls() => Activity::Calls,
             () => Activity::Idle,
         })
+    }
+
+    pub(super) fn has_calls(&self) -> bool {
+        let of_calls = [Resource::LastingCalls, Resource::Requests, Resource::Responses];
+        of_calls.iter().any(|it| self.held(*it) > 0)
     }
 
     /// Changes a holding, whether the budget has room or not.
@@ -303,12 +315,16 @@ impl Account {
     /// Revokes calls of a holder that has twice as much as this one would with so many more bytes.
     fn revoke_from_larger(&self, resource: Resource, bytes: usize) -> bool {
         let (user, own) = self.holdings(resource);
-        let among_users = self.shares.largest(resource, None);
-        let larger =
-            among_users.filter(|(it, _)| it.user_amount > 2 * (user + bytes)).or_else(|| {
-                let of_user = self.shares.largest(resource, Some(&self.holder().user));
-                of_user.filter(|(it, _)| it.client_amount > 2 * (own + bytes))
-            });
+        let (largest_user, most) = self.shares.largest_user(resource);
+        let larger = if most > 2 * (user + bytes) {
+            self.shares.largest(resource, Some(&largest_user))
+        } else if resource == Resource::Connections {
+            // Every connection holds the same.
+            None
+        } else {
+            let of_user = self.shares.largest(resource, Some(&self.holder().user));
+            of_user.filter(|(it, _)| it.client_amount > 2 * (own + bytes))
+        };
         // A newcomer may belong to any user, and will soon count for that one or be closed.
         larger.is_some_and(|(_, account)| {
             resource == Resource::Connections && account.is_newcomer()
@@ -387,6 +403,15 @@ impl Drop for Registration {
     }
 }
 
+async fn first_turns(account: Weak<Account>) {
+    for _ in 0..NEWCOMER_THREAD_TURNS {
+        if account.strong_count() == 0 {
+            return;
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
 fn find_user(shares: &Shares, name: &[u8]) -> Arc<User> {
     let users = &mut shares.holders().users;
     users.get(name).and_then(Weak::upgrade).unwrap_or_else(|| {
@@ -404,178 +429,4 @@ fn forget_if_last(shares: &Shares, user: &Arc<User>) {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::base::limits::USER_BYTES_MIN;
-    use crate::settings::memory::MemoryBudgets;
-    use futures_util::FutureExt;
-
-    const MIB: usize = 1 << 20;
-    const STEP: usize = 16 << 10;
-
-    fn accounts<const N: usize>(users: [&str; N]) -> [Arc<Account>; N] {
-        let shares = Shares::new(&MemoryBudgets::new(512 << 20, MIB));
-        users.map(|user| {
-            let account = Account::open(&shares, None);
-            account.identify(user.as_bytes());
-            account
-        })
-    }
-
-    /// Lets the accounts take steps in turn, until none fits. Returns the percent that each holds.
-    fn fill<const N: usize>(accounts: [&Arc<Account>; N], resource: Resource) -> [usize; N] {
-        let take = |it: &&&Arc<Account>| {
-            it.fits(resource, STEP, Priority::Normal)
-                .then(|| it.change(resource, 0, STEP))
-                .is_some()
-        };
-        while accounts.iter().filter(take).count() > 0 {}
-        accounts.map(|it| 100 * it.held(resource) / it.shares.max(resource))
-    }
-
-    #[test]
-    fn lone_client_gets_most_and_leaves_room_for_its_renewals_and_for_others() {
-        for resource in Resource::ALL {
-            let [lone, same_user, other] = accounts(["a", "a", "b"]);
-            let [percent] = fill([&lone], resource);
-            assert!((85..95).contains(&percent), "{resource:?}: {percent}");
-            assert!(lone.fits(resource, STEP, Priority::Reserved));
-            assert!(same_user.fits(resource, 512 << 10, Priority::Normal), "{resource:?}");
-            fill([&same_user], resource);
-            assert!(other.fits(resource, 512 << 10, Priority::Normal), "{resource:?}");
-        }
-    }
-
-    #[test]
-    fn more_connections_give_a_user_no_more_than_it_leaves_to_others() {
-        let [other, many @ ..] =
-            accounts::<41>(std::array::from_fn(|n| if n == 0 { "b" } else { "a" }));
-        fill(many.each_ref(), Resource::Requests);
-        assert!(other.fits(Resource::Requests, MIB, Priority::Normal));
-        let (largest, _) = other.shares.largest(Resource::Requests, None).unwrap();
-        assert_eq!(largest.holder.user, "a");
-    }
-
-    #[test]
-    fn shedding_closes_the_newest_idle_connections_of_the_largest_user() {
-        const KEPT: usize = crate::base::limits::CONNECTIONS_KEPT;
-        let all = accounts::<{ KEPT + 3 }>(std::array::from_fn(|n| if n == 0 { "b" } else { "a" }));
-        let closings = all.each_ref().map(|account| {
-            account.change(Resource::Connections, 0, STEP);
-            account.revocation(Resource::Connections, Priority::Normal)
-        });
-        let _renewals = all[KEPT + 2].revocation(Resource::LastingCalls, Priority::Reserved);
-        assert_eq!(all[0].shares.shed_connections(10), Some(("a".into(), 2)));
-        assert_eq!(all[0].shares.shed_connections(10), None);
-        let closed =
-            closings.into_iter().zip(0..).filter_map(|(it, n)| it.now_or_never().map(|()| n));
-        assert_eq!(Vec::from_iter(closed), [KEPT, KEPT + 1]);
-    }
-
-    #[test]
-    fn minimums_share_half_of_a_budget_that_several_users_have_overdrawn() {
-        let [first, second, small, others @ ..] =
-            accounts(["a", "b", "c", "d", "e", "f", "g", "h", "i"]);
-        let (resource, shares) = (Resource::Results, &first.shares);
-        let max = shares.max(resource);
-        first.change(resource, 0, max);
-        second.change(resource, 0, max);
-        fill([&small], resource);
-        assert_eq!(small.held(resource), USER_BYTES_MIN);
-        assert!(!first.may_take(resource, STEP) && others[0].may_take(resource, MIB));
-        fill(others.each_ref(), resource);
-        assert_eq!(shares.level(resource).used, 2 * (max - USER_BYTES_MIN) + max / 2);
-    }
-
-    #[test]
-    fn user_with_a_rate_leaves_half_of_the_requests_to_others() {
-        let [rated, other] = accounts(["a", "b"]);
-        rated.note_rate(true);
-        assert_eq!(fill([&rated], Resource::Requests), [50]);
-        assert!(fill([&other], Resource::Requests) > [40]);
-    }
-
-    #[test]
-    fn larger_user_takes_no_freed_bytes_while_a_smaller_one_waits() {
-        let (resource, [large, small]) = (Resource::LargeRequests, accounts(["a", "b"]));
-        fill([&large], resource);
-        let want = small.want(resource, 10 * MIB);
-        while !small.may_take(resource, 10 * MIB) {
-            large.change(resource, MIB, 0);
-            assert!(!large.may_take(resource, STEP));
-        }
-        drop(want);
-        assert!(large.may_take(resource, STEP));
-    }
-
-    #[test]
-    fn all_budgets_together_stop_at_half_of_the_free_memory() {
-        let [account] = accounts([""]);
-        account.shares.set_free_memory(64 << 20);
-        let percents = [Resource::Requests, Resource::Responses].map(|it| fill([&account], it));
-        assert_eq!(percents, [[44], [5]]);
-    }
-
-    #[test]
-    fn small_holder_still_fits_when_memory_becomes_short_beside_a_large_one() {
-        let [large, small] = accounts(["a", "b"]);
-        large.change(Resource::Requests, 0, 20 * MIB);
-        [1, -1, -1].into_iter().for_each(|bytes| large.shares.set_free_memory(bytes));
-        assert!(fill([&large], Resource::Requests) < [37]);
-        assert!(small.fits(Resource::Requests, MIB, Priority::Normal));
-    }
-
-    #[test]
-    fn small_user_fits_when_a_budget_has_shrunk_to_the_holding_of_another() {
-        for resource in Resource::ALL.into_iter().filter(|it| *it != Resource::Connections) {
-            let [large, small] = accounts(["a", "b"]);
-            large.shares.set_free_memory(-1);
-            large.change(resource, 0, 5 * MIB);
-            assert_eq!(large.shares.level(resource).free, 0);
-            fill([&large, &small], resource);
-            assert_eq!([large, small].map(|it| it.held(resource)), [5 * MIB, USER_BYTES_MIN]);
-        }
-    }
-
-    #[test]
-    fn memory_is_kept_for_a_connection_while_its_first_call_waits() {
-        let [account] = accounts([""]);
-        account.set_before_response(true);
-        for (resource, count) in [(Resource::Requests, 1), (Resource::Responses, 0)] {
-            account.change(resource, 0, STEP);
-            assert_eq!(account.shares.connections_before_a_response(), count);
-        }
-    }
-
-    #[test]
-    fn holdings_follow_a_login_and_holders_are_forgotten() {
-        let [account] = accounts([""]);
-        account.change(Resource::Watchers, 0, 7);
-        account.identify(b"a");
-        assert_eq!(account.holdings(Resource::Watchers), (7, 7));
-        account.change(Resource::Watchers, 7, 0);
-        let shares = Arc::clone(&account.shares);
-        drop(account);
-        let holders = shares.holders();
-        assert!(holders.users.is_empty() && holders.accounts.is_empty());
-    }
-
-    #[test]
-    fn only_a_much_larger_holder_loses_calls_and_its_renewals_last() {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let (resource, [large, small]) = (Resource::LastingCalls, accounts(["a", "b"]));
-        let [older, newer, renewal] = [Priority::Normal, Priority::Normal, Priority::Reserved]
-            .map(|priority| Box::pin(large.revocation(resource, priority)));
-        fill([&large], resource);
-        fill([&small], resource);
-        assert!(!runtime.block_on(large.make_room(resource, STEP, Priority::Normal)));
-        let (has_room, kept) = runtime.block_on(async {
-            tokio::join!(small.make_room(resource, STEP, Priority::Normal), async {
-                newer.await;
-                large.change(resource, MIB, 0);
-                [older, renewal].map(|call| call.now_or_never().is_none())
-            })
-        });
-        assert!(has_room && kept == [true; 2]);
-    }
-}
+mod tests;

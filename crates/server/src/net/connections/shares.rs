@@ -15,7 +15,7 @@ use crate::net::connections::account::{Account, Activity, User};
 use crate::settings::memory::{MemoryBudgets, mebibytes};
 use bytes::Bytes;
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -115,7 +115,7 @@ pub struct Shares {
 #[derive(Default)]
 pub(super) struct Holders {
     pub(super) users: HashMap<Bytes, Weak<User>>,
-    pub(super) accounts: HashMap<u64, Weak<Account>>,
+    pub(super) accounts: BTreeMap<u64, Weak<Account>>,
     pub(super) next_id: u64,
 }
 
@@ -240,8 +240,8 @@ impl Shares {
             let (user_amount, client_amount) = account.holdings(resource);
             (Largest { holder: account.holder(), user_amount, client_amount }, account)
         };
-        let holding = self.accounts().into_iter().filter(|it| it.held(resource) > 0).map(rank);
-        holding.filter(|(it, _)| of.is_none_or(|user| it.holder.user == user)).max_by_key(
+        let holding = self.accounts().into_iter().filter(|it| it.held(resource) > 0);
+        holding.filter(|it| of.is_none_or(|user| it.belongs_to(user))).map(rank).max_by_key(
             |(it, account)| {
                 let activity =
                     account.activity(resource).map(|it| (!account.is_newcomer(), Reverse(it)));
@@ -267,7 +267,9 @@ impl Shares {
                         && it.revoke_some(resource)
                 })
             };
-            if close_anonymous(ANONYMOUS_KEPT) || self.close_idle(None, None) || close_anonymous(0)
+            if close_anonymous(ANONYMOUS_KEPT)
+                || self.close_idle(&self.largest_user(resource).0, None)
+                || close_anonymous(0)
             {
                 return true;
             }
@@ -283,25 +285,38 @@ impl Shares {
         true
     }
 
-    /// Closes the oldest idle connection of a user, or of the largest one. Returns false if it has none
-    /// beside the `spared` one.
-    pub fn close_idle(&self, of: Option<&[u8]>, spared: Option<&Account>) -> bool {
+    /// Returns the user that holds the most of a budget, and its bytes. Unlike [`Shares::largest`], it
+    /// visits no connection.
+    pub(super) fn largest_user(&self, resource: Resource) -> (Bytes, usize) {
+        let held = |(name, user): (&Bytes, &Weak<User>)| {
+            Some((name.clone(), user.upgrade()?.held[resource as usize].load(Relaxed)))
+        };
+        let holders = self.holders();
+        holders.users.iter().filter_map(held).max_by_key(|(_, bytes)| *bytes).unwrap_or_default()
+    }
+
+    /// Closes the oldest idle connection of a named user. Returns false if it has none beside the
+    /// `spared` one.
+    pub(super) fn close_idle(&self, user: &[u8], spared: Option<&Account>) -> bool {
         let resource = Resource::Connections;
-        self.largest(resource, of).is_some_and(|(largest, account)| {
-            !largest.holder.user.is_empty()
+        // The tests without a lock come first, because this can run for each new connection.
+        let is_idle = |account: &&Arc<Account>| {
+            !account.has_calls()
                 && spared.is_none_or(|it| it.id != account.id)
+                && account.belongs_to(user)
                 && account.activity(resource) == Some(Activity::Idle)
-                && account.revoke_some(resource)
-        })
+        };
+        !user.is_empty()
+            && self.accounts().iter().find(is_idle).is_some_and(|it| it.revoke_some(resource))
     }
 
     /// Closes up to so many connections of the user with the most, but leaves [`CONNECTIONS_KEPT`].
     /// The least active go first, and of those the newest. Returns the user and their number.
     pub fn shed_connections(&self, count_max: usize) -> Option<(Bytes, usize)> {
         let resource = Resource::Connections;
-        let user = self.largest(resource, None)?.0.holder.user;
+        let (user, _) = self.largest_user(resource);
         let mut open: Vec<_> = (self.accounts().into_iter())
-            .filter(|account| account.holder().user == user)
+            .filter(|account| account.belongs_to(&user))
             .filter_map(|account| Some((account.activity(resource)?, account)))
             .collect();
         open.sort_unstable_by_key(|(activity, account)| (*activity, Reverse(account.id)));
@@ -310,7 +325,8 @@ impl Shares {
         (closed > 0).then_some((user, closed))
     }
 
-    /// Returns a list, because the last handle of an account takes the lock when it is dropped.
+    /// Returns the accounts, oldest first. It is a list, because the last handle of an account takes the
+    /// lock when it is dropped.
     fn accounts(&self) -> Vec<Arc<Account>> {
         self.holders().accounts.values().filter_map(Weak::upgrade).collect()
     }
