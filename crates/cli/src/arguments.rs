@@ -11,6 +11,7 @@ mod mirror;
 mod rare;
 mod security;
 pub(crate) mod sharing;
+pub(crate) mod units;
 mod users;
 
 pub use bench::{Bench, Load};
@@ -124,7 +125,7 @@ pub enum Command {
     Del(Del),
     /// Run a transaction read from standard input
     Txn(Txn),
-    /// Compact the history: discard old versions before a revision
+    /// Compact the history: discard old versions before a revision or a time
     Compaction(Compaction),
     /// Watch a key or a range of keys, and print each change
     Watch(Watch),

@@ -13,6 +13,7 @@ use raft_kv_client::{SortOrder, SortTarget};
 use crate::answer::{Answer, Format, Style};
 use crate::arguments::{Compaction, Del, Get, Put};
 use crate::failure::Failure;
+use crate::moment::{Moment, parse_time};
 use crate::past;
 use crate::session::Session;
 use crate::stdio::print_error;
@@ -61,11 +62,23 @@ pub(crate) async fn del(session: &Session, del: Del) -> Result<(), Failure> {
 }
 
 pub(crate) async fn compaction(session: &Session, compaction: Compaction) -> Result<(), Failure> {
-    let [revision] = compaction.args.as_slice() else {
+    let [text] = compaction.args.as_slice() else {
         return Err(Failure::arguments("compaction command needs 1 argument"));
     };
-    let revision = parse_i64(revision, 10).map_err(Failure::error)?;
-    session.client()?.compact(revision, compaction.physical).await?;
+    let client = &session.client()?;
+    let revision = match parse_i64(text, 10) {
+        Ok(revision) => revision,
+        // As a time, `now` is the beginning of this second, and would keep the latest deletes.
+        Err(_) if text.trim().eq_ignore_ascii_case("now") => {
+            client.get("any-key").await?.header.unwrap_or_default().revision
+        }
+        Err(_) => {
+            let wrong =
+                |why: String| Failure::error(format!("{text:?} is not a revision, and {why}"));
+            past::revision(client, Moment::Time(parse_time(text).map_err(wrong)?)).await?
+        }
+    };
+    client.compact(revision, compaction.physical).await?;
     session.print(format!("compacted revision {revision}\n"))
 }
 

@@ -7,6 +7,7 @@ use raft_kv_client::api::LeaseKeepAliveResponse;
 use tokio::time::{Instant, sleep};
 
 use crate::answer::{Answer, Format};
+use crate::arguments::units::parse_seconds;
 use crate::arguments::{KeepAlive, Lease, TimeToLive};
 use crate::failure::Failure;
 use crate::keys::parse_i64;
@@ -22,7 +23,7 @@ pub(crate) async fn run(session: &Session, command: Lease) -> Result<(), Failure
             let [ttl] = &args[..] else {
                 return Err(Failure::arguments("lease grant command needs TTL argument"));
             };
-            let ttl = parse_i64(ttl, 10)
+            let ttl = parse_seconds(ttl)
                 .map_err(|error| Failure::arguments(format!("bad TTL ({error})")))?;
             let granted = session.client()?.grant_lease(ttl).await.map_err(failed("grant"))?;
             session.print(Answer::Grant(&granted).render(style)?)

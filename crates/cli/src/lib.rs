@@ -79,6 +79,7 @@ use std::process::ExitCode;
 
 pub use arguments::browse::BrowseCommand;
 pub use arguments::sharing::QuotaCommand;
+pub use arguments::units::parse_size;
 pub use arguments::{Command, Global};
 pub use backup_now::backup_now;
 pub use backup_status::{backup_status, wants_json};

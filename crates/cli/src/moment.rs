@@ -119,14 +119,9 @@ fn age_of(text: &str) -> Option<&str> {
     text.strip_suffix("ago").or_else(after_now).map(str::trim)
 }
 
-/// Returns the seconds of a duration in Go's notation, which may begin with a number of days.
+/// Returns the seconds of a duration in the notation of flags.
 fn go_age(text: &str) -> Option<i64> {
-    let (days, rest) = match text.split_once('d') {
-        Some((days, rest)) => (days.parse::<u32>().ok()?, if rest.is_empty() { "0" } else { rest }),
-        None => (0, text),
-    };
-    let nanos = go_values::parse_duration(rest).filter(|nanos| *nanos >= 0)?;
-    Some(i64::from(days) * DAY_SECONDS + nanos / 1_000_000_000)
+    go_values::parse_long_duration(text)?.as_secs().try_into().ok()
 }
 
 /// Returns the seconds of a duration such as `1h 30m` or `an hour`. A day has 24 hours. Months and

@@ -41,7 +41,7 @@ pub(crate) async fn resolve(client: &Client, moment: Moment) -> Result<Resolved,
         }
         Err(error) if error.code() == Code::Unimplemented => Ok(Resolved::Unknown(format!(
             "the server cannot find the revision of {time}, because etcd and older releases of \
-             Raft-KV do not record times; give --at a revision"
+             Raft-KV do not record times; give a revision"
         ))),
         Err(error) if error.code() == Code::OutOfRange => {
             Ok(Resolved::Unknown(format!("the cluster has no revision for {time}: {error}")))

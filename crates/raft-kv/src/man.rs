@@ -50,8 +50,11 @@ fn argument(flag: &Flag) -> Arg {
     let argument = Arg::new(flag.name).long(flag.name).help(flag.help);
     let argument = match flag.kind {
         ValueType::Switch => argument.value_name("BOOL").num_args(0..=1).require_equals(true),
-        ValueType::Duration => argument.value_name("DURATION"),
-        ValueType::Unsigned | ValueType::Integer | ValueType::Millis => argument.value_name("N"),
+        ValueType::Duration | ValueType::Millis | ValueType::Seconds | ValueType::Years => {
+            argument.value_name("DURATION")
+        }
+        ValueType::Size | ValueType::SignedSize => argument.value_name("SIZE"),
+        ValueType::Unsigned | ValueType::Integer => argument.value_name("N"),
         ValueType::Text | ValueType::OneOf(_) => argument.value_name("VALUE"),
     };
     if flag.default.is_empty() { argument } else { argument.default_value(flag.default) }

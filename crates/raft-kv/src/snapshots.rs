@@ -52,7 +52,7 @@ pub struct Restore {
     #[arg(long, value_name = "PATH")]
     wal_dir: Option<String>,
     /// Ignored: no file is mapped into memory
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_parser = cli::parse_size, value_name = "SIZE")]
     initial_memory_map_size: Option<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! Durations, by the rules of Go's `time`.
+//! Durations, by the rules of Go's `time`, with the further units `d` (24 hours) and `w` (7 days).
 
 use std::time::Duration;
 
@@ -24,6 +24,8 @@ pub fn parse_duration(text: &str) -> Option<i64> {
             "s" => 1_000_000_000,
             "m" => 60_000_000_000,
             "h" => 3_600_000_000_000,
+            "d" => 86_400_000_000_000,
+            "w" => 604_800_000_000_000,
             _ => return None,
         };
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
@@ -42,6 +44,28 @@ pub fn parse_duration(text: &str) -> Option<i64> {
         }
         rest = after;
     }
+}
+
+/// Parses a duration into a number of `unit`s. Refuses a negative duration, and one with a
+/// remainder, because rounding could yield 0, which many flags read as their default.
+pub fn parse_duration_in(text: &str, unit: Duration) -> Option<i64> {
+    let (nanos, unit) = (parse_duration(text)?, i64::try_from(unit.as_nanos()).ok()?);
+    (nanos >= 0 && nanos.checked_rem(unit)? == 0).then(|| nanos / unit)
+}
+
+/// Parses a duration that is not negative. With leading whole weeks and days, as in `999999d`, it
+/// may exceed the 292 years of [`parse_duration`].
+pub fn parse_long_duration(text: &str) -> Option<Duration> {
+    let (mut total, mut rest) = (Duration::ZERO, text);
+    for (unit, days) in [('w', 7), ('d', 1)] {
+        if let Some((count, after)) = rest.split_once(unit)
+            && let Ok(count) = count.parse::<u32>()
+        {
+            total += count * Duration::from_secs(days * 24 * 3600);
+            rest = if after.is_empty() { "0" } else { after };
+        }
+    }
+    Some(total + Duration::from_nanos(parse_duration(rest)?.try_into().ok()?))
 }
 
 /// Formats a duration exactly: `1m30s`, `1.5ms`.
@@ -93,6 +117,23 @@ mod tests {
             assert_eq!(format_duration(Duration::from_nanos(nanos)), text);
             assert_eq!(parse_duration(text), i64::try_from(nanos).ok());
         }
+    }
+
+    #[test]
+    fn weeks_and_days_are_read_by_each_parser() {
+        let hours = |text: &str| {
+            let long = parse_long_duration(text).map(|it| it.as_secs().cast_signed() / 3600);
+            (parse_duration_in(text, Duration::from_secs(3600)), long)
+        };
+        for (text, count) in [("1w", 168), ("7d12h", 180), ("1w1d1h", 193), ("1.5d", 36), ("0", 0)]
+        {
+            assert_eq!(hours(text), (Some(count), Some(count)), "{text}");
+        }
+        for text in ["", "7", "d", "-1d", "1d-1h", "1y"] {
+            assert_eq!(hours(text), (None, None), "{text}");
+        }
+        assert_eq!(hours("90m"), (None, Some(1)));
+        assert_eq!(hours("1000000d"), (None, Some(24_000_000)));
     }
 
     #[test]

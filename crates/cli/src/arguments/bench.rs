@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
+use super::units::parse_size_in;
 use super::{parse_duration, with_go_syntax};
 
 /// The kind of requests in a load.
@@ -50,8 +51,8 @@ pub struct Bench {
     /// Prefix of all keys
     #[arg(long, default_value = "bench/")]
     pub(crate) key_prefix: String,
-    /// Length of a key after its prefix, in bytes
-    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=65_536))]
+    /// Length of a key after its prefix, in bytes or as a size such as 1KiB
+    #[arg(long, default_value_t = 8, value_parser = |text: &str| parse_size_in(text, 1..=65_536))]
     pub(crate) key_size: u32,
     /// Number of distinct keys
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..))]
@@ -59,8 +60,8 @@ pub struct Bench {
     /// Use keys in order instead of at random
     #[arg(long)]
     pub(crate) sequential: bool,
-    /// Length of a value, in bytes
-    #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(0..=1_500_000))]
+    /// Length of a value, in bytes or as a size such as 4KiB
+    #[arg(long, default_value_t = 256, value_parser = |text: &str| parse_size_in(text, 0..=1_500_000))]
     pub(crate) value_size: u32,
     /// Draw a new value for each request, so that the data cannot be compressed
     #[arg(long)]

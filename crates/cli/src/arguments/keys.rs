@@ -179,12 +179,14 @@ pub struct Txn {
 
 #[derive(Args, Clone, Debug)]
 #[command(mut_args(with_go_syntax))]
-#[command(after_help = "Example:
-  raft-kv compaction 1000")]
-#[command(override_usage = "raft-kv compaction [OPTIONS] <REVISION>")]
+#[command(after_help = "Examples:
+  raft-kv compaction 1000
+  raft-kv compaction '1h ago'          keep the history of the last hour
+  raft-kv compaction now               keep only the current revision")]
+#[command(override_usage = "raft-kv compaction [OPTIONS] <REVISION|TIME>")]
 pub struct Compaction {
-    /// Oldest revision to keep
-    #[arg(value_name = "REVISION")]
+    /// Oldest revision to keep, or its time, such as `now`, `14:03`, `7d ago` or RFC 3339
+    #[arg(value_name = "REVISION|TIME")]
     pub(crate) args: Vec<String>,
     /// Wait until the compacted versions have been removed
     #[arg(long)]

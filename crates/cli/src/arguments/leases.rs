@@ -4,6 +4,7 @@ use std::ffi::OsString;
 
 use clap::{Args, Subcommand};
 
+use super::units::parse_seconds;
 use super::with_go_syntax;
 
 #[derive(Clone, Debug, Subcommand)]
@@ -13,7 +14,7 @@ pub enum Lease {
   raft-kv lease grant 60               prints the ID for `raft-kv put --lease`")]
     #[command(override_usage = "raft-kv lease grant [OPTIONS] <TTL>")]
     Grant {
-        /// Time to live, in seconds
+        /// Time to live, in seconds or as a duration such as 5m
         #[arg(value_name = "TTL")]
         args: Vec<String>,
     },
@@ -75,8 +76,9 @@ pub struct Lock {
     /// Lock name, optionally followed by a command to run while the lock is held
     #[arg(value_name = "NAME", trailing_var_arg = true)]
     pub(crate) args: Vec<OsString>,
-    /// TTL of the lock's lease, in seconds; the lock is released if it is not renewed for this long
-    #[arg(long, default_value_t = 10)]
+    /// TTL of the lock's lease, in seconds or as a duration; the lock is released if it is not
+    /// renewed for this long
+    #[arg(long, default_value_t = 10, value_parser = parse_seconds)]
     pub(crate) ttl: i64,
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 
 use super::parse_duration;
+use super::units::parse_size;
 use crate::environment::parse_bool;
 
 #[derive(Args, Clone, Debug)]
@@ -23,10 +24,10 @@ pub(crate) struct RareFlags {
     debug: Option<bool>,
 
     /// Accepted without effect; only the server limits a request
-    #[arg(long, global = true, hide = true, value_name = "BYTES")]
+    #[arg(long, global = true, hide = true, value_parser = parse_size, value_name = "SIZE")]
     max_request_bytes: Option<u64>,
 
     /// Accepted without effect; only the server limits a response
-    #[arg(long, global = true, hide = true, value_name = "BYTES")]
+    #[arg(long, global = true, hide = true, value_parser = parse_size, value_name = "SIZE")]
     max_recv_bytes: Option<u64>,
 }

@@ -4,6 +4,8 @@ use std::ffi::OsString;
 
 use clap::{Args, Subcommand};
 
+use super::units::parse_size;
+
 /// The subcommands of `quota`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum QuotaCommand {
@@ -54,32 +56,4 @@ pub struct UserLimit {
     /// Bytes of writes per second and member, such as 1MiB; 0 for no limit [default: unchanged]
     #[arg(long, requires = "name", value_parser = parse_size, value_name = "SIZE")]
     pub(crate) write_bytes: Option<u64>,
-}
-
-/// Parses a size with the units of `--memory-limit`, and refuses one beyond 64 bits.
-fn parse_size(text: &str) -> Result<u64, String> {
-    let size = go_values::parse_size(text).filter(|bytes| *bytes < u64::MAX);
-    size.ok_or_else(|| format!("{text:?} is not a size such as 100MiB, 2GB or 65536"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sizes_are_read_with_binary_and_decimal_units() {
-        for text in ["536870912", "536870912B", "512MiB", "512Mi", "0.5 gib", "524288KiB"] {
-            assert_eq!(parse_size(text), Ok(512 << 20), "{text}");
-        }
-        assert_eq!(parse_size("2G"), Ok(2_000_000_000));
-        assert_eq!(parse_size("2000MB"), Ok(2_000_000_000));
-        assert_eq!(parse_size("0"), Ok(0));
-    }
-
-    #[test]
-    fn malformed_sizes_are_refused() {
-        for text in ["", "MiB", "-1", "-0.1", "5X", "5i", "1e9", "inf", "50%", "99999999TiB"] {
-            assert!(parse_size(text).is_err(), "{text}");
-        }
-    }
 }

@@ -9,7 +9,8 @@ const INTRODUCTION: &str = "\
 # Command line
 
 The client commands have etcdctl's arguments, output and exit codes. `raft-kv COMMAND --help`
-describes a command. `raft-kv server` has [its own flags](flags.md).
+describes a command. `raft-kv server` has [its own flags](flags.md). Sizes and durations
+take the same [units](flags.md#units) as there.
 
 As in etcdctl, a unique prefix stands for a client command (`compact`, `mem l`), flags can stand
 before or after their command, and a boolean flag is `--flag` or `--flag=false`. The last value of a

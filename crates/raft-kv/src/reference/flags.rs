@@ -10,8 +10,21 @@ const INTRODUCTION: &str = "\
 # Server flags
 
 `raft-kv server` accepts etcd's flags, as `--flag value` or `--flag=value`, with one dash or two.
-A boolean flag is `--flag` or `--flag=false`. Durations are written as `500ms`, `20s` or `1m30s`.
+A boolean flag is `--flag` or `--flag=false`.
 An unknown flag is an error. The other commands are in the [CLI reference](cli.md).
+
+## Units
+
+Flags, variables, the configuration file and the arguments of commands take the same units.
+
+| kind | units | examples |
+|---|---|---|
+| size | `B`; decimal `kB`, `MB`, `GB`, `TB`; binary `KiB`, `MiB`, `GiB`, `TiB`; in any letter case, and also without the `B` | `8GiB`, `1.5MB`, `512Mi` |
+| duration | `ns`, `us`, `ms`, `s`, `m` (minutes), `h`, `d` (24 hours), `w` (7 days) | `500ms`, `1m30s`, `1.5d` |
+
+A size without a unit counts bytes. A duration other than 0 needs a unit, unless the flag's description
+names one for plain numbers. A flag that counts milliseconds or seconds refuses a fraction of them,
+and `--self-signed-cert-validity` a fraction of a day. `raft-kv cert --days` takes only a number.
 
 ## Environment variables
 

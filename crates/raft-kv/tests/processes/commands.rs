@@ -10,3 +10,4 @@ mod locks;
 mod mirror;
 mod playground;
 mod tutorial;
+mod usage;

@@ -99,7 +99,7 @@ fn schedule(given: &Flags) -> Result<Schedule, ConfigError> {
 }
 
 fn retention(given: &Flags) -> Result<Option<Duration>, ConfigError> {
-    match long_duration(given.value("backup-retention")) {
+    match go_values::parse_long_duration(given.value("backup-retention")) {
         Some(Duration::ZERO) => Ok(None),
         Some(retention) if retention >= Duration::from_secs(1) => Ok(Some(retention)),
         _ => Err(invalid(
@@ -107,32 +107,5 @@ fn retention(given: &Flags) -> Result<Option<Duration>, ConfigError> {
             "backup-retention",
             "expected a duration such as 36h or 7d, or 0 to keep everything",
         )),
-    }
-}
-
-/// Reads one of Go's durations, which may begin with whole weeks and days.
-fn long_duration(text: &str) -> Option<Duration> {
-    let (mut total, mut rest) = (Duration::ZERO, text);
-    for (unit, days) in [('w', 7), ('d', 1)] {
-        if let Some((count, after)) = rest.split_once(unit) {
-            total += count.parse::<u32>().ok()? * Duration::from_secs(days * 24 * 3600);
-            rest = if after.is_empty() { "0" } else { after };
-        }
-    }
-    Some(total + Duration::from_nanos(go_values::parse_duration(rest)?.try_into().ok()?))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn retention_takes_weeks_and_days() {
-        let hours = |text| long_duration(text).map(|it| it.as_secs() / 3600);
-        assert_eq!(
-            ["1w", "7d12h", "1w1d1h", "36h", "0"].map(hours),
-            [168, 180, 193, 36, 0].map(Some)
-        );
-        assert_eq!(["", "7", "d", "1d1w", "-1d", "1d-1h", "1y"].map(hours), [None; 7]);
     }
 }

@@ -1,5 +1,7 @@
 //! The table of all flags of etcd's, and how this member treats each.
 
+pub use crate::settings::value_type::ValueType;
+
 /// How this member treats a flag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Use {
@@ -10,51 +12,6 @@ pub enum Use {
     /// Refused, unless it has its default value: without its effect (encryption, say) the member would not
     /// be what the operator asked for. The text says what is missing.
     Refused(&'static str),
-}
-
-/// The syntax of a value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ValueType {
-    /// Any text.
-    Text,
-    /// True or false; true without a value.
-    Switch,
-    /// A number without a sign.
-    Unsigned,
-    /// A number.
-    Integer,
-    /// A number of milliseconds.
-    Millis,
-    /// A duration.
-    Duration,
-    /// One of these words.
-    OneOf(&'static [&'static str]),
-}
-
-impl ValueType {
-    /// Describes the expected value, if `value` is not of this kind.
-    pub fn mismatch(self, value: &str) -> Option<String> {
-        let (fits, expected) = match self {
-            ValueType::Text => return None,
-            ValueType::Switch => (go_values::parse_bool(value).is_some(), "true or false"),
-            ValueType::Unsigned => (go_values::parse_unsigned(value).is_some(), "a number"),
-            ValueType::Millis => (
-                go_values::parse_unsigned(value).is_some(),
-                "a number of milliseconds, without a unit",
-            ),
-            ValueType::Integer => {
-                (go_values::parse_integer(value).is_some(), "a number, without a unit")
-            }
-            ValueType::Duration => (
-                go_values::parse_duration(value).is_some(),
-                "a duration such as 20s, 0.5s, 1m30s or 2h",
-            ),
-            ValueType::OneOf(known) => {
-                return (!known.contains(&value)).then(|| known.join(" or "));
-            }
-        };
-        (!fits).then(|| expected.to_owned())
-    }
 }
 
 /// A flag of etcd.
@@ -268,13 +225,13 @@ pub static FLAGS: &[Flag] = &[
     served(
         "heartbeat-interval",
         "100",
-        "interval between the leader's heartbeats, in milliseconds",
+        "interval between the leader's heartbeats: a duration, or milliseconds",
     )
     .of(ValueType::Millis),
     served(
         "election-timeout",
         "1000",
-        "time without a leader before an election starts, in milliseconds",
+        "time without a leader before an election starts: a duration, or milliseconds",
     )
     .of(ValueType::Millis),
     served(
@@ -291,8 +248,8 @@ pub static FLAGS: &[Flag] = &[
     )
     .of(ValueType::Unsigned)
     .own(),
-    served("max-request-bytes", "1572864", "maximum size of a write request, in bytes")
-        .of(ValueType::Unsigned),
+    served("max-request-bytes", "1572864", "maximum size of a write request, such as 2MiB")
+        .of(ValueType::Size),
     served(
         "max-txn-ops",
         "128",
@@ -316,10 +273,10 @@ pub static FLAGS: &[Flag] = &[
     served(
         "quota-backend-bytes",
         "0",
-        "size of the store, in bytes, at which puts are refused; 0 is a third of the volume, and \
+        "size of the store, such as 8GiB, at which puts are refused; 0 is a third of the volume, and \
          less is no limit. Keys and short values must also fit into the memory limit",
     )
-    .of(ValueType::Integer),
+    .of(ValueType::SignedSize),
     served(
         "memory-limit",
         "",
@@ -414,8 +371,8 @@ pub static FLAGS: &[Flag] = &[
         "encrypt peer traffic with self-signed certificates, and verify none",
     )
     .off(),
-    served("self-signed-cert-validity", "1", "validity of self-signed certificates, in years")
-        .of(ValueType::Unsigned),
+    served("self-signed-cert-validity", "1", "validity of self-signed certificates: a duration, or years")
+        .of(ValueType::Years),
     served(
         "cipher-suites",
         "",
@@ -430,8 +387,8 @@ pub static FLAGS: &[Flag] = &[
         "simple",
         "kind of tokens: `simple`, or `jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m`",
     ),
-    served("auth-token-ttl", "300", "seconds after which an unused simple token ends")
-        .of(ValueType::Unsigned),
+    served("auth-token-ttl", "300", "time after which an unused simple token ends: a duration, or seconds")
+        .of(ValueType::Seconds),
     served("bcrypt-cost", "10", "cost of hashing a new password, from 4 to 31")
         .of(ValueType::Unsigned),
     served("log-level", "info", "minimum log level: debug, info, warn or error"),

@@ -303,12 +303,9 @@ fn validate(given: &mut Flags) -> Result<(), FlagError> {
     let mut ignored = Vec::new();
     for (name, value) in &mut given.values {
         let flag = find(name).expect("only flags of the table are kept");
-        if let Some(expected) = flag.kind.mismatch(value) {
-            return Err(FlagError::Mismatch { name: flag.name, value: value.clone(), expected });
-        }
-        if let (ValueType::Switch, Some(is_on)) = (flag.kind, go_values::parse_bool(value)) {
-            *value = is_on.to_string();
-        }
+        let mismatch =
+            |expected| FlagError::Mismatch { name: flag.name, value: value.clone(), expected };
+        *value = flag.kind.normalize(value).map_err(mismatch)?;
         match flag.usage {
             Use::Served => {}
             _ if value == flag.default => {}

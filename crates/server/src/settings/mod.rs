@@ -19,6 +19,7 @@ mod registry;
 pub(crate) mod space;
 pub(crate) mod tls;
 mod typed_values;
+mod value_type;
 
 pub use config::Config;
 pub(crate) use discovery::Discovery;

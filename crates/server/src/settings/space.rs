@@ -86,6 +86,10 @@ fn retention(given: &Flags) -> Result<Option<HistoryRetention>, ConfigError> {
         (Ok(hours @ 1..), _) => {
             period(Duration::from_secs(hours.unsigned_abs().saturating_mul(3600)))
         }
+        // etcd lacks these units, so no existing setting relies on the next rule for them.
+        _ if by_revision && text.contains(['d', 'w']) => {
+            Err(invalid(given, FLAG, "expected a number of revisions, or the mode periodic"))
+        }
         // etcd keeps as many revisions as the duration has nanoseconds.
         (_, Some(nanos @ 1..)) if by_revision => Ok(Some(HistoryRetention::Revisions(nanos))),
         (_, Some(nanos @ 1..)) => period(Duration::from_nanos(nanos.unsigned_abs())),

@@ -4,6 +4,7 @@ use crate::base::key_files::pem;
 use crate::base::p521::P521;
 use crate::base::urls::Url;
 use crate::settings::flags::Flags;
+use crate::settings::value_type::validity_days;
 use arc_swap::ArcSwap;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::version::{TLS12, TLS13};
@@ -78,7 +79,7 @@ pub struct TlsSettings {
     pub side: Side,
     /// The files, by flag.
     pub paths: Vec<(String, PathBuf)>,
-    /// The hosts and the years of a self-signed certificate, if that is used instead of files.
+    /// The hosts and the days of a self-signed certificate, if that is used instead of files.
     pub self_signed: Option<(Vec<String>, u64)>,
     /// Whether the end that dials must present a certificate.
     pub requires_certificate: bool,
@@ -135,13 +136,12 @@ impl TlsSettings {
             paths.push((ca.to_owned(), system_bundle(ca)?));
         }
         let hosts = urls.iter().filter(|url| url.socket_path().is_none());
-        let years = go_values::parse_unsigned(given.value("self-signed-cert-validity"));
+        let days = validity_days(given.value("self-signed-cert-validity"));
         Ok(Some(TlsSettings {
             side,
             paths,
-            self_signed: is_self_signed.then(|| {
-                (hosts.map(|url| url.host().to_owned()).collect(), years.unwrap_or(1).clamp(1, 100))
-            }),
+            self_signed: is_self_signed
+                .then(|| (hosts.map(|url| url.host().to_owned()).collect(), days.unwrap_or(365))),
             requires_certificate: is_set(ca) && !has_no_identity,
             checks_source: side == Side::Peers && !is_set("peer-skip-client-san-verification"),
             own_hosts: (!is_set("discovery-srv")).then(Arc::default),

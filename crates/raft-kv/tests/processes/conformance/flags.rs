@@ -63,10 +63,12 @@ const VALUES: &[(&str, Verdict)] = &[
     // Numbers.
     ("--quota-backend-bytes=-1", Taken),
     ("--quota-backend-bytes=0x10", Taken),
-    ("--quota-backend-bytes=1G", Refused),
+    ("--quota-backend-bytes=1G", TakenHere(LENIENT)),
     ("--distributed-tracing-sampling-rate=-1", Taken),
     ("--max-learners=x", Refused),
     // Durations.
+    ("--election-timeout=2s", TakenHere(LENIENT)),
+    ("--grpc-keepalive-interval=1d", TakenHere(LENIENT)),
     ("--grpc-keepalive-interval=0s", Taken),
     ("--grpc-keepalive-interval=0", Taken),
     ("--grpc-keepalive-interval=0.5s", Taken),

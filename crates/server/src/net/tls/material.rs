@@ -178,14 +178,14 @@ impl TlsSettings {
 
     /// Creates a self-signed certificate, whose key exists only in memory.
     fn sign_own(&self) -> Result<Arc<CertifiedKey>, String> {
-        let (hosts, years) = self.self_signed.clone().unwrap_or_default();
+        let (hosts, days) = self.self_signed.clone().unwrap_or_default();
         let sign = || -> Result<CertifiedKey, Box<dyn std::error::Error>> {
             let (key, mut fields) = (
                 rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
                 rcgen::CertificateParams::new(hosts)?,
             );
             fields.not_before = time::OffsetDateTime::now_utc() - time::Duration::HOUR;
-            fields.not_after = fields.not_before + time::Duration::days(365 * years.cast_signed());
+            fields.not_after = fields.not_before + time::Duration::days(days.cast_signed());
             let chain = vec![fields.self_signed(&key)?.der().clone()];
             Ok(CertifiedKey::from_der(chain, key.into(), &self.provider)?)
         };

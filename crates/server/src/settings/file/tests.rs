@@ -86,6 +86,34 @@ fn values_are_converted_to_the_syntax_of_flags() {
 }
 
 #[test]
+fn units_mean_the_same_in_flags_variables_and_files() {
+    for (flag, written, expected) in [
+        ("quota-backend-bytes", "8GiB", "8589934592"),
+        ("quota-backend-bytes", "-1", "-1"),
+        ("max-request-bytes", "1.5MB", "1500000"),
+        ("heartbeat-interval", "50ms", "50"),
+        ("election-timeout", "2s", "2000"),
+        ("auth-token-ttl", "1d", "86400"),
+        ("auth-token-ttl", "60", "60"),
+        ("auto-compaction-retention", "7d", "7d"),
+        ("corrupt-check-time", "1w", "1w"),
+        ("self-signed-cert-validity", "90d", "90d"),
+    ] {
+        let variable = format!("ETCD_{}", flag.to_uppercase().replace('-', "_"));
+        for invocation in [
+            flags::read([format!("--{flag}={written}")], []).unwrap(),
+            flags::read([], [(variable, written.to_owned())]).unwrap(),
+            Invocation::Run(read(format!("{flag}: {written}")).unwrap()),
+        ] {
+            let Invocation::Run(given) = invocation else { panic!("not a run") };
+            assert_eq!(given.value(flag), expected, "{flag}");
+        }
+    }
+    let error = read("auto-compaction-mode: revision\nauto-compaction-retention: 7d").unwrap_err();
+    assert!(error.contains("expected a number of revisions"), "{error}");
+}
+
+#[test]
 fn empty_values_and_sections_leave_the_defaults() {
     let text = "name: a\ndata-dir:\ninitial-cluster: ''\ninitial-cluster-token: ~\nlog-outputs: []\n\
                 peer-transport-security:\nclient-transport-security: {}\nlog-package-levels:\n";

@@ -38,9 +38,16 @@ pub fn warning(flag: &Flag, value: &Value) -> Option<String> {
         (ValueType::Duration, Some(nanos @ 1..NANOS_PER_MILLI)) => {
             Some(format!("{text} means {nanos} nanoseconds; add a unit, as in {nanos}s"))
         }
-        (ValueType::Unsigned | ValueType::Integer | ValueType::Millis, Some(number @ 8..))
-            if is_octal =>
-        {
+        (
+            ValueType::Unsigned
+            | ValueType::Integer
+            | ValueType::Size
+            | ValueType::SignedSize
+            | ValueType::Millis
+            | ValueType::Seconds
+            | ValueType::Years,
+            Some(number @ 8..),
+        ) if is_octal => {
             Some(format!("{text} is octal and means {number}; remove the leading zero"))
         }
         _ if text.starts_with(['\u{2018}', '\u{201c}']) => {
@@ -78,10 +85,14 @@ fn convert(flag: &Flag, text: &str) -> Option<String> {
             "false" | "no" | "n" | "off" => Some("false".to_owned()),
             _ => None,
         },
-        ValueType::Unsigned | ValueType::Integer => Some(integer(text)?.to_string()),
-        ValueType::Millis => {
-            let nanos = parse_duration(text).filter(|nanos| nanos % NANOS_PER_MILLI == 0);
-            Some(integer(text).or(nanos.map(|nanos| nanos / NANOS_PER_MILLI))?.to_string())
+        ValueType::Unsigned
+        | ValueType::Integer
+        | ValueType::Size
+        | ValueType::SignedSize
+        | ValueType::Millis
+        | ValueType::Seconds
+        | ValueType::Years => {
+            Some(integer(text).map_or_else(|| text.to_owned(), |number| number.to_string()))
         }
         ValueType::Duration => {
             let text = integer(text).map_or_else(|| text.to_owned(), |nanos| format!("{nanos}ns"));
