@@ -1,6 +1,6 @@
 //! The binary under the names `etcdctl` and `etcdutl`.
 
-use crate::{Command, Program};
+use crate::{Command, Program, help};
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, FromArgMatches};
@@ -59,7 +59,8 @@ pub enum Tool {
 impl Tool {
     /// Reads the command line as this tool does, and runs the command.
     pub fn run(self) -> ExitCode {
-        let matches = self.grammar().try_get_matches_from(cli::normalize(std::env::args_os()));
+        let matches =
+            help::arrange(self.grammar()).try_get_matches_from(cli::normalize(std::env::args_os()));
         let mut program = match matches.and_then(|matches| Program::from_arg_matches(&matches)) {
             Ok(program) => program,
             Err(error) => return self.report(&error),
@@ -142,7 +143,7 @@ impl Tool {
         let advice = FOR_ETCD_FILES.iter().find(|(command, _)| command == name);
         let text = match (self, advice) {
             (Tool::Etcdctl, _) if name == "options" => {
-                return print(self.grammar().render_help().to_string());
+                return print(help::arrange(self.grammar()).render_help().to_string());
             }
             (Tool::Etcdutl, Some((_, advice))) => {
                 format!("this is Raft-KV, which has no `etcdutl {name}`: {advice}")

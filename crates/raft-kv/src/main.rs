@@ -8,6 +8,7 @@ mod container;
 mod directory_state;
 mod doctor;
 mod etcd_tools;
+mod help;
 mod inspect;
 mod kv_hash;
 mod man;
@@ -19,7 +20,7 @@ mod restore;
 mod scratch;
 mod snapshots;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use etcd_tools::Tool;
 use server::ServerName;
 use std::ffi::{OsStr, OsString};
@@ -142,17 +143,19 @@ fn main() -> ExitCode {
         _ => {}
     }
     // A member's flags are etcd's, read by its own rules: `-name`, environment and all.
-    let is_member = words.next().is_some_and(|first| first == "server");
+    let first = words.next().unwrap_or_default();
     let ends_with_playground = playground::end_with_playground();
-    if is_member {
+    if first == "server" {
         return if ends_with_playground {
             server::run(ServerName::RaftKv, words, COMMIT)
         } else {
             ExitCode::FAILURE
         };
     }
-    Program::try_parse_from(cli::normalize(std::env::args_os()))
-        .unwrap_or_else(|error| error.exit())
+    help::arrange(Program::command())
+        .try_get_matches_from(cli::normalize(std::env::args_os()))
+        .and_then(|matches| Program::from_arg_matches(&matches))
+        .unwrap_or_else(|error| help::suggest_server(error, &first.to_string_lossy()).exit())
         .run(Program::command())
 }
 

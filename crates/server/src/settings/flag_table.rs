@@ -79,7 +79,7 @@ impl Flag {
 
 const NO_DISCOVERY: &str = "v2 discovery is not supported: use --initial-cluster, --discovery-srv or --discovery-endpoints";
 
-/// All flags, in the order of the help text.
+/// All flags, in the order that they have within each group of the help text.
 pub static FLAGS: &[Flag] = &[
     served("name", "default", "name of this member, as listed in --initial-cluster"),
     served("data-dir", "", "path of the data directory [${name}.raft-kv]"),

@@ -5,9 +5,11 @@
 
 use crate::settings::file::ConfigFile;
 use crate::settings::flag_names::{self, current_name, find, nearest, retired};
-use crate::settings::flag_table::{FLAGS, RETIRED, Use, ValueType};
+use crate::settings::flag_table::{RETIRED, Use, ValueType};
 use std::collections::BTreeMap;
 use std::fmt;
+
+pub use crate::settings::flag_help::help;
 
 /// The action that a command line asks for.
 #[derive(Debug, PartialEq, Eq)]
@@ -339,40 +341,10 @@ pub fn default_of(name: &str) -> &'static str {
     find(name).expect("a flag of the table").default
 }
 
-/// Returns the help text.
-pub fn help() -> String {
-    use std::fmt::Write as _;
-    let mut text = String::from(
-        "Run one member of a Raft-KV cluster.\n\n\
-         Usage: raft-kv server [--flag value | --flag=value]...\n\n\
-         Each flag can be given as an environment variable instead: --data-dir as ETCD_DATA_DIR.\n\n\
-         Flags:\n",
-    );
-    for flag in FLAGS.iter().filter(|flag| flag.usage == Use::Served) {
-        let _ = write!(text, "  --{:<28} {}", flag.name, flag.help);
-        if !flag.default.is_empty() {
-            let _ = write!(text, " [{}]", flag.default);
-        }
-        text.push('\n');
-    }
-    text.push_str(
-        "\nOther etcd flags are ignored with a warning.\n\
-         --discovery, which uses the v2 API, is rejected.\n\n\
-         Example, the first of three members on one machine:\n  \
-         raft-kv server --name n1 --data-dir /tmp/n1 \\\n    \
-         --listen-client-urls http://127.0.0.1:2379 \
-         --advertise-client-urls http://127.0.0.1:2379 \\\n    \
-         --listen-peer-urls http://127.0.0.1:2380 \
-         --initial-advertise-peer-urls http://127.0.0.1:2380 \\\n    \
-         --initial-cluster n1=http://127.0.0.1:2380,n2=http://127.0.0.1:2480,n3=http://127.0.0.1:2580\n",
-    );
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::flag_table::ONCE_EXPERIMENTAL;
+    use crate::settings::flag_table::{FLAGS, ONCE_EXPERIMENTAL};
 
     fn run(arguments: &[&str], environment: &[(&str, &str)]) -> Result<Flags, FlagError> {
         let invocation = read(
@@ -509,7 +481,6 @@ mod tests {
     fn help_and_version_win() {
         assert_eq!(read(["--help".to_owned()], []), Ok(Invocation::Help));
         assert_eq!(read(["--version".to_owned()], []), Ok(Invocation::Version));
-        assert!(help().contains("--initial-cluster-token"));
     }
 
     #[test]

@@ -7,6 +7,7 @@ mod config;
 mod discovery;
 mod error;
 mod file;
+mod flag_help;
 mod flag_names;
 pub mod flag_table;
 pub mod flags;
