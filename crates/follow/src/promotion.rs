@@ -86,11 +86,18 @@ pub(crate) async fn promote<H: Host>(
         (host.state().following().promoted_at, began.elapsed().as_millis());
     info!(revision, milliseconds, "this cluster was promoted, and accepts writes");
     let reversal = timeout(REVERSAL_TIMEOUT, reversal(&source)).await.ok().flatten();
-    let reversal =
-        reversal.unwrap_or("The source is fenced; stop it, or make it a standby.".into());
+    let reversal = reversal.unwrap_or_else(|| fenced_advice(source.kind).to_owned());
     Ok(format!(
         "Promoted at revision {revision}. Writes paused for at most {milliseconds} ms. {reversal}{warning}"
     ))
+}
+
+/// Returns the next step for a fenced source that does not follow this cluster.
+fn fenced_advice(kind: Kind) -> &'static str {
+    match kind {
+        Kind::RaftKv => "The source is fenced; stop it, or make it a standby.",
+        Kind::Etcd | Kind::OldRaftKv => "The source is fenced; stop it.",
+    }
 }
 
 /// Waits until the old primary follows this cluster or has failed to, and describes that.

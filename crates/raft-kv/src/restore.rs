@@ -2,8 +2,12 @@
 
 use cli::Progress;
 use replica::{Dataset, Member};
-use server::{RestoreTarget, ServerName};
+use rustix::fs::{AtFlags, Mode, OFlags, chownat};
+use rustix::process::{Gid, Uid, geteuid};
+use server::{DataDir, RestoreTarget, ServerName};
+use std::fs::File;
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use store::Revision;
@@ -69,6 +73,9 @@ impl Target {
             ("initial-cluster-token", Some(&self.initial_cluster_token)),
             ("initial-advertise-peer-urls", Some(&self.initial_advertise_peer_urls)),
         ];
+        for (name, value) in flags {
+            warn_of_variable(name, value.map(String::as_str));
+        }
         let flags =
             flags.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?)));
         Ok(CheckedTarget { member: RestoreTarget::new(flags.collect())?, bump })
@@ -132,6 +139,13 @@ impl CheckedTarget {
         let (revision, keys) = (dataset.store.revision(), dataset.store.as_view().keys());
         write_directory(&self.member, dataset, &Interrupt::catch()?)?;
         let (path, cluster) = (self.member.data_dir().display(), self.member.cluster());
+        // Only a warning, because the data is complete, and root may lack this right in a container.
+        if let Err(error) = inherit_owner(&DataDir::new(self.member.data_dir())) {
+            cli::print_error(format_args!(
+                "Warning: cannot give the files to the owner of {path}: {error}. Run `chown -R` \
+                 unless the member runs as root."
+            ));
+        }
         cli::print_error(format_args!(
             "Restored {keys} keys at revision {found} into {path}, as member {} of cluster {}.",
             cluster.own, cluster.id
@@ -157,6 +171,33 @@ impl CheckedTarget {
         });
         Ok(())
     }
+}
+
+/// Warns if the server's variable for a flag has another value than the restore uses.
+fn warn_of_variable(flag: &str, used: Option<&str>) {
+    let variable = format!("ETCD_{}", flag.to_ascii_uppercase().replace('-', "_"));
+    if std::env::var(&variable).is_ok_and(|it| !it.is_empty() && Some(it.as_str()) != used) {
+        cli::print_error(format_args!(
+            "Warning: a restore ignores {variable}; to use it, pass --{flag}=\"${variable}\"."
+        ));
+    }
+}
+
+/// Gives the files that root has restored to the owner and the group of the data directory.
+fn inherit_owner(dir: &DataDir) -> io::Result<()> {
+    let owner = dir.root.metadata()?;
+    if !geteuid().is_root() || owner.uid() == 0 {
+        return Ok(());
+    }
+    let (user, group) = (Some(Uid::from_raw(owner.uid())), Some(Gid::from_raw(owner.gid())));
+    // No symbolic link is followed, because the owner could point one at another user's files.
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let folder = File::from(rustix::fs::open(&dir.files, flags, Mode::empty())?);
+    for entry in dir.files.read_dir()? {
+        chownat(&folder, entry?.file_name(), user, group, AtFlags::SYMLINK_NOFOLLOW)?;
+    }
+    rustix::fs::fchown(&folder, user, group)?;
+    folder.sync_all()
 }
 
 /// Prints the facts by which a user can tell whether a state is the right one.

@@ -1,5 +1,6 @@
 //! The data directory, apart from the log and the checkpoints.
 
+pub mod access;
 pub mod exclusion;
 pub mod facts;
 pub mod foreign_files;

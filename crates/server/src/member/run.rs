@@ -50,7 +50,8 @@ pub fn run(
     name.add_data_dir(&mut given);
     let report = |error: StartError| {
         let code = if matches!(error, StartError::Usage(_)) { EXIT_USAGE } else { EXIT_FAILURE };
-        refuse(code, &given.locate(&error))
+        let denied = error.denied_file().map(|text| format!(". {text}")).unwrap_or_default();
+        refuse(code, &format!("{}{denied}", given.locate(&error)))
     };
     let planned = match Config::new(&given).map_err(StartError::Usage).and_then(Planned::new) {
         Ok(planned) => planned,

@@ -2,6 +2,7 @@
 
 use crate::base::os::open_files::TooFewFiles;
 use crate::base::urls::Url;
+use crate::datadir::access::describe_denied;
 use crate::datadir::foreign_files::Foreign;
 use crate::net::connections::listeners::BindError;
 use crate::settings::ConfigError;
@@ -85,6 +86,16 @@ impl StartError {
     /// Returns a function that ascribes an error to the data directory at `path`.
     pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> StartError + Copy {
         move |error| StartError::DataDir { path: path.to_owned(), error }
+    }
+
+    /// Describes a file that the member may not use, if this is an error of the data directory.
+    pub(super) fn denied_file(&self) -> Option<String> {
+        match self {
+            StartError::DataDir { path, .. }
+            | StartError::Storage { path, .. }
+            | StartError::DamagedAlone { path, .. } => describe_denied(path),
+            _ => None,
+        }
     }
 }
 
@@ -181,7 +192,8 @@ impl fmt::Display for StartError {
             StartError::NotOurs { path, found: Foreign::Etcd } => write!(
                 f,
                 "data directory {} belongs to an etcd member: use a different --data-dir. To move \
-                 the data there, run `raft-kv snapshot restore` on a snapshot of etcd. Do not \
+                 the data there, start with --follow and the client URLs of the running etcd, or \
+                 run `raft-kv snapshot restore` on a snapshot of etcd. Do not \
                  migrate with `etcdctl make-mirror`: it lowers the revision and drops leases, so \
                  watchers silently miss changes",
                 path.display()

@@ -467,7 +467,7 @@ fn a_directory_that_is_not_a_members_is_left_alone() {
     std::fs::remove_file(folder.join("PG_VERSION")).unwrap();
     std::fs::create_dir_all(folder.join("member/wal")).unwrap();
     let line = refusal();
-    assert!(line.contains("belongs to an etcd member"), "{line}");
+    assert!(line.contains("belongs to an etcd member") && line.contains("--follow"), "{line}");
     assert!(line.contains("`raft-kv snapshot restore`"), "{line}");
     assert!(line.contains("Do not migrate with `etcdctl make-mirror`"), "{line}");
 }

@@ -1,10 +1,13 @@
 //! Units and times in arguments, and the advice that commands give after a mistake.
 
+use std::os::unix::fs::{MetadataExt as _, chown};
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind};
-use crate::support::command::{assert_prints, client, put, stdout};
+use crate::support::command::{Run as _, assert_prints, client, put, raft_kv, stdout};
 
 #[test]
 fn compaction_takes_a_time_and_ttls_take_units() {
@@ -27,5 +30,46 @@ fn compaction_takes_a_time_and_ttls_take_units() {
         }
         assert_prints(&client(&cluster, "lease grant 1d").await, true, &["TTL(86400s)"]);
         assert_prints(&client(&cluster, "lock --ttl=1m job echo held").await, true, &["held"]);
+    });
+}
+
+#[test]
+fn restore_warns_of_variables_that_differ_from_its_flags() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut restore = raft_kv("backup restore --name=m1");
+    restore.current_dir(folder.path()).envs([("ETCD_NAME", "m1"), ("ETCD_DATA_DIR", "data")]);
+    let output = restore.run();
+    assert_prints(&output, false, &["ignores ETCD_DATA_DIR"]);
+    assert!(!String::from_utf8_lossy(&output.stderr).contains("ETCD_NAME"), "{output:?}");
+}
+
+#[test]
+fn restore_as_root_keeps_the_owner_and_start_names_a_file_of_root() {
+    const USER: u32 = 65_534;
+    if raft_kv("version").uid(USER).gid(USER).output().is_err() {
+        eprintln!("skipped: needs root, and a binary that other users may run");
+        return;
+    }
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let (saved, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir_in("/tmp").unwrap());
+        let file = saved.path().join("s.db").display().to_string();
+        let (files, flag) =
+            (data.path().join("member"), format!("--data-dir={}", data.path().display()));
+        stdout(client(&cluster, &format!("snapshot save {file}")).await);
+        chown(data.path(), Some(USER), Some(USER)).unwrap();
+        raft_kv(&format!("snapshot restore {file} {flag}")).succeeds();
+        let owner = |path: &Path| path.metadata().map(|it| (it.uid(), it.gid())).unwrap();
+        assert_eq!(owner(&files), (USER, USER));
+        for entry in files.read_dir().unwrap() {
+            assert_eq!(owner(&entry.unwrap().path()), (USER, USER));
+        }
+        // The port is taken, so that a wrongly successful start exits too.
+        let start = format!("server {flag} --listen-peer-urls={}", cluster.members[0].peer_url());
+        for path in [files.join("LOCK"), files] {
+            chown(&path, Some(0), Some(0)).unwrap();
+            let text = format!("{} belongs to uid 0", path.display());
+            assert_prints(&raft_kv(&start).uid(USER).gid(USER).run(), false, &[&text]);
+        }
     });
 }
