@@ -5,9 +5,9 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
-use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind};
 use crate::support::command::{Run as _, assert_prints, client, put, raft_kv, stdout};
+use crate::support::{block_on, print_note};
 
 #[test]
 fn compaction_takes_a_time_and_ttls_take_units() {
@@ -47,7 +47,7 @@ fn restore_warns_of_variables_that_differ_from_its_flags() {
 fn restore_as_root_keeps_the_owner_and_start_names_a_file_of_root() {
     const USER: u32 = 65_534;
     if raft_kv("version").uid(USER).gid(USER).output().is_err() {
-        eprintln!("skipped: needs root, and a binary that other users may run");
+        print_note("skipped: needs root, and a binary that other users may run");
         return;
     }
     block_on(async {

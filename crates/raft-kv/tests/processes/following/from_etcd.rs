@@ -173,7 +173,8 @@ fn quiet_watch_outlives_a_compaction_and_the_promotion() {
         })
         .await;
         put(&root, "busy", "2").await;
-        own.succeeds("follow promote --yes").await;
+        let promoted = own.succeeds("follow promote --yes").await;
+        assert!(promoted.contains("is fenced; stop it."), "{promoted}");
         let revision = put(&root, "quiet", "1").await;
         // The stream is not read meanwhile, so it resumes only after this.
         root.compact(revision, true).await.unwrap();
