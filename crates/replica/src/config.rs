@@ -1,7 +1,7 @@
 //! Configuration of a member.
 
+use crate::peer::supported_levels::Support;
 use crate::state::cluster::members::{Member, Members};
-use crate::state::feature_level::FeatureLevel;
 use std::time::Duration;
 use store::CostLimits;
 
@@ -39,9 +39,9 @@ pub struct Config {
     pub checkpoint_bytes: usize,
     /// Limits of the store and the disk.
     pub space: SpaceLimits,
-    /// The highest feature level that this member supports: that of its release. Only simulated members
-    /// have a lower one, and stand for older releases.
-    pub feature_level: FeatureLevel,
+    /// This member's part in upgrades. Only simulated members have a lower level than their release,
+    /// and stand for older releases.
+    pub support: Support,
 }
 
 /// Limits of the space that a member uses. The default has none.

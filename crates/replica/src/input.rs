@@ -3,9 +3,9 @@
 use crate::checkpoint::chunk::Chunk;
 use crate::checkpoint::work::CheckpointEvent;
 use crate::peer::message::PeerMessage;
+use crate::peer::supported_levels::Support;
 use crate::reply::{LeaseQuery, RequestId};
 use crate::state::entry::Proposal;
-use crate::state::feature_level::FeatureLevel;
 use raft::{Entry, Fetch, Index, NodeId, Ticket};
 use store::{CommandValues, LeaseId};
 
@@ -27,8 +27,8 @@ pub enum Input {
     /// There is a new connection to a peer, perhaps in place of an older one. What was sent to it
     /// before may be lost; what is sent from now on goes to the new connection.
     Connected(NodeId),
-    /// The release that a peer runs supports this feature level, as it said when it was connected.
-    Supports(NodeId, FeatureLevel),
+    /// A peer's handshake has named its highest feature level, and whether it holds upgrades.
+    Supports(NodeId, Support),
     /// The connection to a peer broke: a hint.
     Disconnected(NodeId),
     /// Bytes of a long message from a peer are arriving: it is alive, though nothing it says can be

@@ -113,6 +113,7 @@ pub use input::Input;
 pub use leases::{
     LeaseAge, LeaseAges, LeaseAgesRequest, Relay, Remembers, Renew, RenewalId, Renewed,
 };
+pub use members::upgrade::{Upgrade, UpgradeStage};
 pub use memory_member::MemoryMember;
 pub use outbox::Outbox;
 pub use peer::frames::{
@@ -123,6 +124,7 @@ pub use peer::log_identities::LogIdentities;
 pub use peer::message::{PIECE_BYTES_MAX, PeerMessage, Unreadable};
 pub use peer::queue::{NextFrame, PeerQueue, QueueLimits};
 pub use peer::standing::{ForeignLog, Mismatch, Standing};
+pub use peer::supported_levels::{Support, Supports};
 pub use read_state::{Exclusion, LeaderContact, ReadState};
 pub use replica::Replica;
 pub use reply::{AlarmKind, LeaseQuery, Reply, RequestId};

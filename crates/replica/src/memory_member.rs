@@ -8,10 +8,10 @@ use crate::disk::storage::Started;
 use crate::input::Input;
 use crate::outbox::Outbox;
 use crate::peer::message::PeerMessage;
+use crate::peer::supported_levels::Support;
 use crate::read_state::ReadState;
 use crate::replica::Replica;
 use crate::state::cluster::members::{Member, Members};
-use crate::state::feature_level::FeatureLevel;
 use raft::NodeId;
 use std::io;
 use std::time::Duration;
@@ -67,7 +67,7 @@ impl MemoryMember {
             checkpoint_bytes: 1000,
             space: SpaceLimits::default(),
             leader_priority: 0,
-            feature_level: FeatureLevel::LATEST,
+            support: Support::LATEST,
         }
     }
 

@@ -1,7 +1,9 @@
 //! The state that a member publishes after each round.
 
 use crate::health::cluster::{ClusterHealth, Observations, judge_cluster};
+use crate::members::upgrade::Upgrade;
 use crate::peer::log_identities::LogIdentities;
+use crate::peer::supported_levels::Supports;
 use crate::space::disk::DiskLevel;
 use crate::space::shortage::Shortage;
 use crate::state::cluster::ClusterState;
@@ -37,6 +39,8 @@ pub struct ReadState {
     pub leader_contact: LeaderContact,
     /// The peers that were connected at the last tick.
     pub connected: Arc<[NodeId]>,
+    /// The support of those peers and of this member.
+    pub supports: Arc<Supports>,
     /// The last entry that this member applied as its leader, with the second that began next.
     pub dated: wire::log::TimeRecord,
     /// How full this member's disk is.
@@ -64,6 +68,11 @@ impl ReadState {
     /// Judges the cluster by the vitals that have reached the entry `since`; 0 takes all recent ones.
     pub fn cluster_health(&self, since: Index) -> ClusterHealth {
         judge_cluster(self.status.id, &self.health, &self.known_members, since)
+    }
+
+    /// Returns the progress of an upgrade.
+    pub fn upgrade(&self) -> Upgrade {
+        Upgrade::new(&self.cluster, &self.supports)
     }
 
     /// Returns false if this member can tell that no quorum would confirm a read now.

@@ -103,7 +103,7 @@ impl Replica {
         let checkpoints = Checkpoints::new(log.applied, on_disk, config.space.is_archived);
         let election = config.tick * config.raft.election_ticks;
         let leases = Leases::new((config.tick, election), config.boot_id, log.hard_state.term);
-        let supported_levels = SupportedLevels::new(config.feature_level);
+        let supported_levels = SupportedLevels::new(config.support);
         let unsupported = supported_levels.check(state.feature_level()).err();
         let times = Times::new(config.tick, limits.election_ticks);
         let context = Context {
@@ -146,6 +146,7 @@ impl Replica {
             unsupported,
         };
         replica.histories.note_logs(&mut replica.context);
+        replica.histories.supports = Arc::new([(id, config.support)].into());
         replica.member_changes.note_counted(&mut replica.context, &mut replica.leases);
         replica.leases.restore(&replica.context);
         replica

@@ -134,7 +134,7 @@ impl MemberChanges {
     }
 
     /// Returns whether this member leads, and has applied all changes of the list that its log has.
-    fn has_latest_list(&self, context: &Context) -> bool {
+    pub(crate) fn has_latest_list(&self, context: &Context) -> bool {
         let applied = context.state.applied();
         context.leads(applied.term) && applied >= self.proposed
     }

@@ -3,3 +3,4 @@
 
 pub(crate) mod changes;
 mod readiness;
+pub(crate) mod upgrade;

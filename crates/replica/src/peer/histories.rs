@@ -9,6 +9,7 @@ use crate::outbox::Outbox;
 use crate::peer::log_identities::LogIdentities;
 use crate::peer::message::PeerMessage;
 use crate::peer::standing::{Mismatch, Standing};
+use crate::peer::supported_levels::Supports;
 use crate::read_state::Exclusion;
 use crate::state::feature_level::FeatureLevel;
 use raft::{Mark, NodeId};
@@ -22,6 +23,8 @@ pub(crate) struct Histories {
     pub(crate) exclusion: Option<Exclusion>,
     /// The peers that were connected at the last tick.
     pub(crate) connected: Arc<[NodeId]>,
+    /// The support of those peers and of this member.
+    pub(crate) supports: Arc<Supports>,
     /// Whether this member had a quorum at the last tick.
     had_quorum: bool,
     /// The newest mark in the last standing that was sent on each peer's current stream.
@@ -57,6 +60,10 @@ impl Histories {
         if !connected().eq(self.connected.iter().copied()) {
             (self.connected, context.has_news) = (connected().collect(), true);
             self.announced.clear();
+        }
+        let supports: Supports = context.supported_levels.all(context.id).collect();
+        if supports != *self.supports {
+            (self.supports, context.has_news) = (Arc::new(supports), true);
         }
         let newest = self.logs.lineage.at(context.status().commit);
         let Some(mark) = newest.filter(|_| has_quorum) else { return Vec::new() };

@@ -6,22 +6,45 @@ use crate::state::unsupported::Unsupported;
 use raft::{NodeId, Term};
 use std::collections::BTreeMap;
 
+/// The facts about a member's process that decide whether the feature level may rise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Support {
+    /// The highest level that its release supports.
+    pub level: FeatureLevel,
+    /// Whether it has `--hold-upgrade`.
+    pub holds: bool,
+}
+
+impl Support {
+    /// This release without `--hold-upgrade`.
+    pub const LATEST: Support = Support { level: FeatureLevel::LATEST, holds: false };
+
+    /// Returns whether the level may leave `current` only on request. A new cluster has no release
+    /// to return to.
+    pub(crate) fn holds_at(self, current: FeatureLevel) -> bool {
+        self.holds && current > FeatureLevel::FIRST
+    }
+}
+
+/// The [`Support`] of each connected member.
+pub type Supports = BTreeMap<NodeId, Support>;
+
 /// The levels that members support, as far as this member has heard.
 #[derive(Debug)]
 pub(crate) struct SupportedLevels {
-    own: FeatureLevel,
-    peers: BTreeMap<NodeId, FeatureLevel>,
+    own: Support,
+    peers: Supports,
     /// The level that this member last proposed, and its term: once is enough.
     proposed: Option<(Term, FeatureLevel)>,
 }
 
 impl SupportedLevels {
-    pub(crate) fn new(own: FeatureLevel) -> SupportedLevels {
+    pub(crate) fn new(own: Support) -> SupportedLevels {
         SupportedLevels { own, peers: BTreeMap::new(), proposed: None }
     }
 
     /// Notes what the release that a peer runs now supports.
-    pub(crate) fn note(&mut self, peer: NodeId, supported: FeatureLevel) {
+    pub(crate) fn note(&mut self, peer: NodeId, supported: Support) {
         self.peers.insert(peer, supported);
     }
 
@@ -32,12 +55,17 @@ impl SupportedLevels {
 
     /// Iterates over the connected peers that support this level.
     pub(crate) fn supporting(&self, level: FeatureLevel) -> impl Iterator<Item = NodeId> {
-        self.peers.iter().filter(move |(_, supported)| **supported >= level).map(|(id, _)| *id)
+        self.peers.iter().filter(move |(_, supported)| supported.level >= level).map(|(id, _)| *id)
     }
 
     /// Iterates over the connected peers that do not support this level.
     pub(crate) fn lacking(&self, level: FeatureLevel) -> impl Iterator<Item = NodeId> {
-        self.peers.iter().filter(move |(_, supported)| **supported < level).map(|(id, _)| *id)
+        self.peers.iter().filter(move |(_, supported)| supported.level < level).map(|(id, _)| *id)
+    }
+
+    /// Iterates over the connected peers and this member.
+    pub(crate) fn all(&self, own: NodeId) -> impl Iterator<Item = (NodeId, Support)> {
+        self.peers.iter().map(|(id, support)| (*id, *support)).chain([(own, self.own)])
     }
 
     /// Returns whether a peer is connected.
@@ -47,16 +75,16 @@ impl SupportedLevels {
 
     /// Checks that this release can follow a log of this level.
     pub(crate) fn check(&self, level: FeatureLevel) -> Result<(), Unsupported> {
-        Unsupported::check_level(level, self.own)
+        Unsupported::check_level(level, self.own.level)
     }
 
     /// Whether `current` is as high as this release can go.
     pub(crate) fn is_latest(&self, current: FeatureLevel) -> bool {
-        current >= self.own
+        current >= self.own.level
     }
 
     /// Returns the level that the leader of `term` should propose, if all `members` support more than
-    /// `current` that are connected, or waited for.
+    /// `current` that are connected, or waited for, and none of them holds the upgrade.
     pub(crate) fn next(
         &self,
         current: FeatureLevel,
@@ -66,8 +94,8 @@ impl SupportedLevels {
         is_waited_for: impl Fn(NodeId) -> bool,
     ) -> Option<FeatureLevel> {
         let supported = |id: NodeId| {
-            let of_peer = self.peers.get(&id).copied().unwrap_or(FeatureLevel::FIRST);
-            if id == own { self.own } else { of_peer }
+            let support = if id == own { Some(&self.own) } else { self.peers.get(&id) };
+            support.filter(|it| !it.holds_at(current)).map_or(current, |it| it.level)
         };
         let counts = |id: &NodeId| *id == own || self.peers.contains_key(id) || is_waited_for(*id);
         let all = members.iter().map(|member| member.id).filter(counts).map(supported).min()?;

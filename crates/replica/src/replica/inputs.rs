@@ -6,9 +6,9 @@ use crate::config::SpaceLimits;
 use crate::input::Input;
 use crate::outbox::Outbox;
 use crate::peer::message::PeerMessage;
+use crate::peer::supported_levels::Support;
 use crate::reply::{Reply, RequestId};
 use crate::requests::forwards::forward;
-use crate::state::feature_level::FeatureLevel;
 use raft::{Entry, Fetch, NodeId, Status, Ticket};
 use wire::peer::ReadinessRequest;
 
@@ -31,7 +31,7 @@ impl Replica {
             }
             Input::NotSent(..) => {}
             Input::Connected(peer) => self.on_connected(peer, outbox),
-            Input::Supports(peer, level) => self.on_supports(peer, level, outbox),
+            Input::Supports(peer, support) => self.on_supports(peer, support, outbox),
             Input::Contact(peer) => {
                 self.context.node.contact(peer);
                 self.checkpoints.receiving.on_contact(&self.context, peer);
@@ -73,9 +73,9 @@ impl Replica {
         }
     }
 
-    fn on_supports(&mut self, peer: NodeId, level: FeatureLevel, outbox: &mut Outbox) {
-        self.context.supported_levels.note(peer, level);
-        self.health.on_supports(peer, level, outbox);
+    fn on_supports(&mut self, peer: NodeId, support: Support, outbox: &mut Outbox) {
+        self.context.supported_levels.note(peer, support);
+        self.health.on_supports(peer, support.level, outbox);
     }
 
     fn resize(&mut self, space: SpaceLimits, admitted_bytes_max: usize) {

@@ -1,6 +1,7 @@
 //! How writes reach the leader's log, and how the members share its capacity.
 
 use super::Replica;
+use crate::members::upgrade::{self, Upgrade};
 use crate::outbox::Outbox;
 use crate::requests::forwards::{Queued, forward, refuse};
 use crate::state::entry::is_of_level;
@@ -69,6 +70,10 @@ impl Replica {
         let mut all: Vec<Bytes> = forwarded.into_iter().chain(own).collect();
         self.leases.note_proposed(&self.context, &all);
         self.member_changes.judge(&self.context, &self.health, &mut all);
+        let context = &self.context;
+        let supports = || context.supported_levels.all(context.id).collect();
+        let progress = || Upgrade::new(context.state.cluster(), &supports());
+        upgrade::judge(progress, self.member_changes.has_latest_list(context), &mut all);
         self.context.node.propose(all).expect("it leads and hands nothing over");
     }
 

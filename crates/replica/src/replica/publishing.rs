@@ -49,6 +49,7 @@ impl Replica {
             has_quorum: self.context.has_quorum(),
             leader_contact: self.context.leader_contact(),
             connected: Arc::clone(&self.histories.connected),
+            supports: Arc::clone(&self.histories.supports),
             dated: self.time_records.dated,
             disk: self.space.disk.level(),
             shortage: self.space.shortage(&self.context, &self.checkpoints),

@@ -161,8 +161,7 @@ impl Forwards {
             return Vec::new();
         }
         let is_new = |encoded: &Bytes| match Header::decode(encoded) {
-            // A member forwards what its own clients asked for, nothing else. A feature level that
-            // this release does not support would end all members, and again at each start.
+            // A member forwards what its own clients asked for, nothing else.
             Ok((Header { origin, kind, .. }, _))
                 if origin.member == from && !kind.is_of_leader() =>
             {

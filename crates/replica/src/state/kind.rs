@@ -121,7 +121,7 @@ request_kinds! {
     /// `raftkv.log.v1.MemberAttributes`: a member publishes its name and client URLs.
     MemberAttributes = 5, FIRST, Any, Cluster, ClusterCommand::SetAttributes;
     /// `raftkv.log.v1.RaiseFeatureLevel`: allows the entries of a newer release.
-    RaiseFeatureLevel = 6, FIRST, Leader, Cluster, ClusterCommand::RaiseLevel;
+    RaiseFeatureLevel = 6, FIRST, Any, Cluster, ClusterCommand::RaiseLevel;
     /// An empty message: a checkpoint is due after this entry.
     TakeCheckpoint = 7, REQUESTED_CHECKPOINTS, Leader, Checkpoint, |()| ();
     /// `etcdserverpb.LeaseGrantRequest`

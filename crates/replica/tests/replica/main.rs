@@ -13,6 +13,7 @@ mod event_loop;
 mod fast_paths;
 mod feature_level;
 mod health;
+mod held_upgrade;
 mod lease_bounds;
 mod leases;
 mod long_commands;

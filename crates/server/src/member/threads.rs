@@ -37,7 +37,7 @@ use crate::rpc::auth::Identifier;
 use crate::rpc::call::CallRecorder;
 use crate::settings::Config;
 use arc_swap::ArcSwap;
-use replica::{BackupSource, FeatureLevel, Replica, Scrubber, Started};
+use replica::{BackupSource, Replica, Scrubber, Started, Support};
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -218,7 +218,7 @@ fn replica_config(
         cost_limits: store::CostLimits::default(),
         checkpoint_bytes: log_bytes_of_test().unwrap_or(CHECKPOINT_BYTES),
         space: sizes.load().space,
-        feature_level: FeatureLevel::LATEST,
+        support: Support { holds: config.holds_upgrade, ..Support::LATEST },
     })
 }
 

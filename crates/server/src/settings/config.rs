@@ -63,6 +63,8 @@ pub struct Config {
     pub pre_vote: bool,
     /// Leadership moves to the healthy voter with the highest value.
     pub leader_priority: u32,
+    /// Whether the feature level rises only by `upgrade finish`.
+    pub holds_upgrade: bool,
     /// The most bytes of a request, as it is replicated.
     pub request_bytes_max: usize,
     /// The most operations in one list of a transaction.
@@ -141,6 +143,7 @@ impl Config {
             learners_max: learners_max(given),
             heartbeat,
             election,
+            holds_upgrade: given.is_on("hold-upgrade"),
             pre_vote: given.is_on("pre-vote"),
             leader_priority: number(given, "leader-priority", 0, u32::MAX.into())? as u32,
             request_bytes_max,

@@ -242,6 +242,14 @@ pub static FLAGS: &[Flag] = &[
     )
     .of(ValueType::Switch),
     served(
+        "hold-upgrade",
+        "false",
+        "keep the way back to the previous release open until `raft-kv upgrade finish`; applies if \
+         any member has it",
+    )
+    .of(ValueType::Switch)
+    .own(),
+    served(
         "leader-priority",
         "100",
         "leadership moves to the healthy voter with the highest value; any voter leads if it must",

@@ -134,6 +134,9 @@ pub struct Hello {
     /// The sender's version, for display only. Early releases send none.
     #[prost(string, tag = "15")]
     pub release: ::prost::alloc::string::String,
+    /// The sender has --hold-upgrade.
+    #[prost(bool, tag = "16")]
+    pub holds_upgrade: bool,
 }
 /// The facts from which two members decide whether they share a history, and
 /// which of them must stop if they do not.

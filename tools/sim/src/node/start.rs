@@ -16,9 +16,9 @@ use crate::node::watching::WatchingThread;
 use crate::scenario::Micros;
 use raft::NodeId;
 use replica::{
-    CheckpointFiles, Config, DiskReader, DiskWriter, EventLoop, FeatureLevel, Input, Member,
-    Proposal, QueueLimits, Replica, RequestId, RequestKind, Restored, RoundBudget, Scrubber,
-    SpaceLimits, Started, Storage, StorageError,
+    CheckpointFiles, Config, DiskReader, DiskWriter, EventLoop, Input, Member, Proposal,
+    QueueLimits, Replica, RequestId, RequestKind, Restored, RoundBudget, Scrubber, SpaceLimits,
+    Started, Storage, StorageError, Support,
 };
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -379,7 +379,7 @@ impl Cluster {
                 ..SpaceLimits::default()
             },
             leader_priority: if self.scenario.has_priorities { id.0 as u32 } else { 0 },
-            feature_level: FeatureLevel::LATEST,
+            support: Support::LATEST,
         }
     }
 }

@@ -8,7 +8,7 @@ use proto::etcdserverpb::PutRequest;
 use raft::{Body, Message, NodeId, Notice, Term};
 use replica::{
     Exclusion, FeatureLevel, Input, Member, MemoryMember, Mismatch, NoPeer, PeerMessage, Proposal,
-    ReadState, Reply, RequestId, RequestKind, Standing,
+    ReadState, Reply, RequestId, RequestKind, Standing, Support,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use wal::Lockable as _;
@@ -283,7 +283,7 @@ impl<'a> World<'a> {
             self.connected.insert((one, other));
             for (id, peer) in [(one, other), (other, one)] {
                 self.handle(id, Input::Connected(peer));
-                self.handle(id, Input::Supports(peer, FeatureLevel::LATEST));
+                self.handle(id, Input::Supports(peer, Support::LATEST));
             }
         }
     }

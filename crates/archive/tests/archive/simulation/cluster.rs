@@ -4,7 +4,7 @@ use crate::bucket::Bucket;
 use crate::member::*;
 use archive::*;
 use raft::{Index, NodeId};
-use replica::{FeatureLevel, Input, ReadState};
+use replica::{Input, ReadState, Support};
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -148,7 +148,7 @@ impl Cluster {
         for other in (0..self.machines.len()).filter(|other| *other != nth) {
             for (at, peer) in [(nth, id(other)), (other, id(nth))] {
                 self.machines[at].node.handle(Input::Connected(peer));
-                self.machines[at].node.handle(Input::Supports(peer, FeatureLevel::LATEST));
+                self.machines[at].node.handle(Input::Supports(peer, Support::LATEST));
             }
         }
         self.deliver();

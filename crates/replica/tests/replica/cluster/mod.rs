@@ -43,6 +43,8 @@ pub struct Cluster {
     seed: u64,
     /// Members that run an older release, by what they support.
     pub supports: BTreeMap<NodeId, FeatureLevel>,
+    /// Members that start with `--hold-upgrade`.
+    pub holders: Vec<NodeId>,
     /// Members that start with another `Config::checkpoint_bytes` than 2000.
     pub checkpoint_bytes: BTreeMap<NodeId, usize>,
     /// The limits with which members start.
@@ -97,6 +99,7 @@ impl Cluster {
             lives: 0,
             seed,
             supports: BTreeMap::new(),
+            holders: Vec::new(),
             checkpoint_bytes: BTreeMap::new(),
             space: replica::SpaceLimits::default(),
             misfits: Vec::new(),
@@ -143,13 +146,14 @@ impl Cluster {
             checkpoint_bytes: self.checkpoint_bytes.get(&member).copied().unwrap_or(2000),
             space: self.space,
             leader_priority: self.priorities.get(&member).copied().unwrap_or(100),
-            feature_level: self.supported(member),
+            support: self.supported(member),
             ..base
         }
     }
 
-    fn supported(&self, member: NodeId) -> FeatureLevel {
-        self.supports.get(&member).copied().unwrap_or(FeatureLevel::LATEST)
+    fn supported(&self, member: NodeId) -> replica::Support {
+        let level = self.supports.get(&member).copied().unwrap_or(FeatureLevel::LATEST);
+        replica::Support { level, holds: self.holders.contains(&member) }
     }
 
     /// Connects two members anew.

@@ -12,7 +12,7 @@ use crate::node::shared::Shared;
 use bytes::Bytes;
 use h2::SendStream;
 use raft::{Incarnation, NodeId};
-use replica::{FeatureLevel, Mismatch, NoPeer, ReadState, Received, Standing, negotiate};
+use replica::{FeatureLevel, Mismatch, NoPeer, ReadState, Received, Standing, Support, negotiate};
 use std::sync::Arc;
 use tonic::Status;
 use wire::peer::Hello;
@@ -22,8 +22,7 @@ use wire::peer::Hello;
 pub struct PeerIdentity {
     pub id: NodeId,
     pub incarnation: Incarnation,
-    /// The highest that its release supports.
-    pub feature_level: FeatureLevel,
+    pub support: Support,
 }
 
 impl PeerIdentity {
@@ -32,11 +31,11 @@ impl PeerIdentity {
         releases.note(NodeId(hello.from), &hello.release);
         let Hello { incarnation_start: start, incarnation_id: id, .. } = *hello;
         // Releases before level 2 do not say it.
-        let feature_level = FeatureLevel(hello.feature_level).max(FeatureLevel::FIRST);
+        let level = FeatureLevel(hello.feature_level).max(FeatureLevel::FIRST);
         PeerIdentity {
             id: NodeId(hello.from),
             incarnation: Incarnation { start, id },
-            feature_level,
+            support: Support { level, holds: hello.holds_upgrade },
         }
     }
 }
@@ -58,7 +57,8 @@ impl Handshake {
         let own = published.known_members.get(published.status.id);
         let url = own.and_then(|own| own.peer_urls.first()).cloned().unwrap_or_default();
         let release = self.service.setup.build.release();
-        let hello = Hello { release, ..Standing::of(&published, to).encode(url) };
+        let holds_upgrade = self.service.config.holds_upgrade;
+        let hello = Hello { release, holds_upgrade, ..Standing::of(&published, to).encode(url) };
         hello::addressed(self.cluster(), to, hello)
     }
 

@@ -246,7 +246,7 @@ impl Inner {
 
     /// Takes a stream into use and returns its number; `None` if another one is preferred.
     fn established(&self, peer: PeerIdentity, origin: Origin) -> Option<u64> {
-        let PeerIdentity { id: peer, feature_level, .. } = peer;
+        let PeerIdentity { id: peer, support, .. } = peer;
         // It may have joined while this member was away.
         if self.outgoing.peers().len() < PEERS_MAX && !self.is_gone(peer) {
             self.outgoing.add(peer);
@@ -259,8 +259,7 @@ impl Inner {
         );
         // Messages that the node sends after it has heard of the stream go there, earlier ones do not.
         let _ = self.inbox.send(
-            NodeEvent::Inputs(vec![Input::Connected(peer), Input::Supports(peer, feature_level)])
-                .into(),
+            NodeEvent::Inputs(vec![Input::Connected(peer), Input::Supports(peer, support)]).into(),
         );
         Some(number)
     }

@@ -1,0 +1,108 @@
+//! With `--hold-upgrade` at any member, the feature level rises only on request.
+
+use raft::NodeId;
+use replica::{FeatureLevel, Input, Reply, UpgradeStage};
+
+use crate::cluster::{Cluster, id};
+
+const OLD: FeatureLevel = FeatureLevel::FOLLOWING;
+
+/// Returns three members that were upgraded from `OLD`, of which only one has the flag.
+fn held(seed: u64, holder: NodeId) -> Cluster {
+    let mut cluster = Cluster::new(3, seed);
+    cluster.supports.insert(holder, OLD);
+    restart(&mut cluster, holder);
+    cluster.supports.clear();
+    cluster.holders.push(holder);
+    restart(&mut cluster, holder);
+    assert_stage(&cluster, OLD, UpgradeStage::Held);
+    cluster
+}
+
+fn stop(cluster: &mut Cluster, member: NodeId) {
+    cluster.crash(member, || true);
+    for peer in cluster.alive() {
+        cluster.round(peer, vec![Input::Disconnected(member)]);
+    }
+}
+
+fn start(cluster: &mut Cluster, member: NodeId) {
+    cluster.start(member);
+    cluster.connect_all();
+    cluster.elect();
+    cluster.tick(30);
+}
+
+fn restart(cluster: &mut Cluster, member: NodeId) {
+    stop(cluster, member);
+    start(cluster, member);
+}
+
+/// Sends the request without the server's own check, as a member with an outdated view would.
+fn finish(cluster: &mut Cluster, at: NodeId) {
+    let proposal = cluster.life(at).published.upgrade().finish();
+    let request = cluster.propose(at, proposal);
+    cluster.tick(5);
+    assert_eq!(cluster.reply(request), Some(&Reply::Recorded));
+}
+
+#[track_caller]
+fn assert_stage(cluster: &Cluster, level: FeatureLevel, stage: UpgradeStage) {
+    for member in cluster.alive() {
+        let upgrade = cluster.life(member).published.upgrade();
+        assert_eq!((upgrade.level, upgrade.stage()), (level, stage), "at {member}");
+    }
+}
+
+#[test]
+fn new_cluster_starts_at_the_latest_level() {
+    let mut cluster = Cluster::new(3, 7);
+    cluster.holders.push(id(1));
+    restart(&mut cluster, id(1));
+    assert_stage(&cluster, FeatureLevel::LATEST, UpgradeStage::Finished);
+}
+
+#[test]
+fn one_flag_holds_through_outages_and_elections_until_any_member_finishes() {
+    for seed in 0..6 {
+        let mut cluster = held(seed, id(seed % 3 + 1));
+        for member in cluster.alive() {
+            stop(&mut cluster, member);
+            // Longer than the leader waits for a member that has never started.
+            cluster.tick(100);
+            start(&mut cluster, member);
+            assert_stage(&cluster, OLD, UpgradeStage::Held);
+        }
+        let at = if seed < 3 { cluster.elect() } else { cluster.follower() };
+        for _ in 0..2 {
+            finish(&mut cluster, at);
+            assert_stage(&cluster, FeatureLevel::LATEST, UpgradeStage::Finished);
+        }
+    }
+}
+
+#[test]
+fn leader_voids_a_finish_while_a_member_is_down_or_old() {
+    let mut cluster = held(7, id(1));
+    let old = cluster.follower();
+    stop(&mut cluster, old);
+    let others = cluster.alive();
+    others.iter().for_each(|at| finish(&mut cluster, *at));
+    assert_stage(&cluster, OLD, UpgradeStage::Waiting);
+    cluster.supports.insert(old, OLD);
+    start(&mut cluster, old);
+    others.iter().for_each(|at| finish(&mut cluster, *at));
+    assert_stage(&cluster, OLD, UpgradeStage::Waiting);
+    // No request is remembered.
+    cluster.supports.clear();
+    restart(&mut cluster, old);
+    assert_stage(&cluster, OLD, UpgradeStage::Held);
+}
+
+#[test]
+fn level_rises_once_no_member_has_the_flag() {
+    let mut cluster = held(7, id(1));
+    cluster.holders.clear();
+    restart(&mut cluster, id(1));
+    assert_stage(&cluster, FeatureLevel::LATEST, UpgradeStage::Finished);
+}
