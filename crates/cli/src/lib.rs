@@ -71,6 +71,7 @@ mod stdio;
 mod table;
 mod transaction;
 mod undelete;
+mod upgrade;
 mod users;
 mod watch;
 mod words;
@@ -100,6 +101,7 @@ pub use spelling::{full_command_name, normalize};
 pub use stdio::{print, print_error};
 pub use table::size as format_size;
 pub use undelete::{ArchiveQuery, ArchivedKeys, Undelete, undelete};
+pub use upgrade::{UpgradeCommand, upgrade};
 
 /// Runs one command to its end and returns the exit code that etcdctl would have.
 ///

@@ -31,6 +31,7 @@ pub mod transport;
 mod txn;
 mod txn_results;
 mod unary;
+mod upgrade;
 mod users;
 mod watch;
 mod watch_responses;
@@ -63,5 +64,5 @@ pub use bytes::Bytes;
 pub use proto::{
     authpb::Permission, authpb::permission::Type as PermissionType, backup as backup_api,
     etcdserverpb as api, follow as follow_api, keys as keys_api, members as members_api,
-    monitor as monitor_api, mvccpb::KeyValue, sharing as sharing_api,
+    monitor as monitor_api, mvccpb::KeyValue, sharing as sharing_api, upgrade as upgrade_api,
 };

@@ -18,6 +18,7 @@
 //! | [`keys`] | `raftkv.keys.v1` | browsing keys: folders, sizes, search and history |
 //! | [`sharing`] | `raftkv.sharing.v1` | quotas of prefixes, rates of users, and holders of budgets |
 //! | [`follow`] | `raftkv.follow.v1` | following another cluster, and taking over from it |
+//! | [`upgrade`] | `raftkv.upgrade.v1` | the progress of an upgrade, and its last step |
 //!
 //! [`peer`], [`log`] and [`checkpoint`] are internal formats, and these modules
 //! are frozen so that programs that use them keep compiling. They lack the
@@ -123,6 +124,11 @@ package!(
     /// Sharing a cluster among teams (package `raftkv.sharing.v1`).
     sharing,
     "generated/raftkv.sharing.v1"
+);
+package!(
+    /// Upgrades to a newer release (package `raftkv.upgrade.v1`).
+    upgrade,
+    "generated/raftkv.upgrade.v1"
 );
 package!(
     /// Following another cluster (package `raftkv.follow.v1`).

@@ -27,6 +27,7 @@ const NOT_IN_ETCDCTL: &[&str] = &[
     "top",
     "log-level",
     "quota",
+    "upgrade",
     "bench",
     "man",
 ];

@@ -81,6 +81,9 @@ enum Command {
     /// Watch and promote a cluster that follows etcd or another Raft-KV
     #[command(subcommand)]
     Follow(cli::FollowCommand),
+    /// Show the progress of an upgrade, or finish one that is held
+    #[command(subcommand)]
+    Upgrade(cli::UpgradeCommand),
     /// Write the man pages of all commands into a directory
     Man(man::Options),
     #[command(flatten)]
@@ -178,6 +181,7 @@ impl Program {
             Command::Import(options) => cli::import(&options, &global),
             Command::Quota(command) => cli::quota(command, &global),
             Command::Follow(command) => cli::follow(command, &global),
+            Command::Upgrade(command) => cli::upgrade(command, &global),
             Command::Browse(command) => cli::browse(command, &global),
             Command::Man(options) => man::run(&options, grammar),
             Command::Client(command) => {

@@ -29,6 +29,7 @@ const PUBLIC_FILES: &[&str] = &[
     "keys.proto",
     "sharing.proto",
     "follow.proto",
+    "upgrade.proto",
 ];
 
 /// The files that become the crate `wire`.
@@ -64,6 +65,7 @@ const EXTENSIBLE: &[&str] = &[
     ".raftkv.members.v1.MemberHealth",
     ".raftkv.sharing.v1",
     ".raftkv.follow.v1",
+    ".raftkv.upgrade.v1",
 ];
 
 /// Configures the generator for one crate, and names its files.

@@ -40,6 +40,7 @@ mod snapshot;
 mod subjects;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 mod values;
 mod watch;
 mod watch_access;

@@ -3,7 +3,7 @@
 use super::row::{Rpc, Rule, Scope};
 use super::{
     auth, backup, cluster, cluster_health, election, follow, health, keys, kv, lease, lock,
-    maintenance, members, monitor, relay, sharing, watch,
+    maintenance, members, monitor, relay, sharing, upgrade, watch,
 };
 use crate::node::shared::Shared;
 use crate::rpc::auth::TOKEN_SEPARATOR;
@@ -35,6 +35,7 @@ const SERVICES: &[(&str, Scope, &[Rpc])] = &[
     ("raftkv.keys.v1.Keys", Scope::Browsing, keys::RPCS),
     ("raftkv.sharing.v1.Sharing", Scope::Own, sharing::RPCS),
     ("raftkv.follow.v1.Follow", Scope::Following, follow::RPCS),
+    ("raftkv.upgrade.v1.Upgrade", Scope::Own, upgrade::RPCS),
     ("grpc.health.v1.Health", Scope::Own, health::RPCS),
 ];
 

@@ -51,6 +51,26 @@ fn data_directory_of_0_2_0_keeps_its_contents() {
 }
 
 #[test]
+fn data_directory_of_0_2_0_keeps_its_level_until_root_finishes_the_upgrade() {
+    block_on(async {
+        let mut cluster = Cluster::new(Kind::RaftKv, 1, &["--hold-upgrade", "--bcrypt-cost=4"]);
+        let member = &mut cluster.members[0];
+        install(&fixture("0.2.0"), member);
+        start(member).await;
+        stdout(run(member, &[ROOT, "user", "add", "plain:secret"]));
+        let denied = run(member, &["--user=plain:secret", "upgrade", "finish"]);
+        assert_prints(&denied, false, &["permission denied"]);
+        let status = query(member, &["--user=plain:secret", "upgrade", "status"]);
+        assert!(status["state"] == "held" && status["featureLevel"] == 15, "{status}");
+        for _ in 0..2 {
+            let status = query(member, &[ROOT, "upgrade", "finish"]);
+            assert_eq!(status["featureLevel"], replica::FeatureLevel::LATEST.0);
+            assert_eq!(status["waitingFeatures"], json!([]));
+        }
+    });
+}
+
+#[test]
 fn snapshots_restore_keys_leases_and_users() {
     block_on(async {
         for release in WITH_BACKUPS {

@@ -4,6 +4,8 @@
 //! Each test reads the path of its earlier binary from an environment variable.
 //! `tests/released/build COMMIT` builds that binary and prints the path.
 
+mod held;
+
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -98,10 +100,10 @@ async fn compare_and_keep_value(cluster: &Cluster) {
     for member in &cluster.members {
         assert!(connect(member).txn(txn.clone()).await.unwrap().succeeded);
     }
-    let mut hashes = BTreeSet::new();
+    let (mut hashes, at) = (BTreeSet::new(), revision(cluster).await);
     for connection in cluster.members.iter().map(connect) {
         assert!(connection.range(all_keys()).await.unwrap().kvs[0].value == vec![b'v'; 4000]);
-        hashes.insert(connection.hash_kv(0).await.unwrap().hash);
+        hashes.insert(connection.hash_kv(at).await.unwrap().hash);
     }
     assert_eq!(hashes.len(), 1);
 }

@@ -154,7 +154,7 @@ fn every_rpc_is_refused_without_a_user_and_administration_without_root() {
             for_users.join(" "),
             "Alarm AuthStatus Authenticate Coverage DeleteRange LeaseGrant LeaseKeepAlive \
              LeaseLeases LeaseRevoke LeaseTimeToLive MemberList Overview Proclaim Progress Put QuotaList Range \
-             RangeStream RatesList Resign RevisionAt Status Status Txn"
+             RangeStream RatesList Resign RevisionAt Status Status Status Txn"
         );
     });
 }

@@ -61,7 +61,8 @@ impl Shared {
     ) -> Result<bool, Status> {
         if self.published.load().cluster.feature_level < kind.level() {
             return Err(Status::failed_precondition(
-                "raft-kv: not all members have started with a release that supports this step of following",
+                "raft-kv: not all members have started with a release that supports this step of \
+                 following, or the upgrade is held; see `raft-kv upgrade status`",
             ));
         }
         let proposal = Proposal::encoded_for(&Actor::Member, kind, request);

@@ -1,0 +1,124 @@
+//! A held upgrade is undone and repeated under load, with elections, checkpoints and backup.
+
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use replica::FeatureLevel;
+use serde_json::Value;
+use splitmix64::SplitMix64;
+use tokio::task::LocalSet;
+
+use super::{
+    Load, binary, compare_and_keep_value, fill_log_until, logged_level, start_from_checkpoint,
+    stop_member, upload_from, write,
+};
+use crate::support::archive::{Archive, assert_restorable, until_archived};
+use crate::support::cluster::{Cluster, Kind, Member, connect, wait_until_member_serves};
+use crate::support::command::{Run as _, assert_prints, client, isolated, revision, stdout};
+use crate::support::store::{put, until};
+use crate::support::{run_alone, seed};
+
+const OLD_LEVEL: FeatureLevel = FeatureLevel(15);
+
+#[test]
+#[ignore = "needs a binary of commit 50e6af11 in RAFT_KV_BINARY_50E6AF11"]
+fn upgrade_from_50e6af11_is_undone_and_then_finished() {
+    run_alone(async {
+        let (earlier, folder) = (binary("50e6af11"), tempfile::tempdir().unwrap());
+        let archive = Archive::in_directory(folder.path());
+        let url = format!("--backup-url={}", archive.url);
+        let mut cluster = Cluster::new(Kind::RaftKv, 3, &[&url, "--backup-interval=100ms"]);
+        // Both builds get the same environment, and one member's setting is enough.
+        cluster.members[1].wrapper = ["env", "ETCD_HOLD_UPGRADE=true"].map(str::to_owned).into();
+        for member in &mut cluster.members {
+            member.program = Some(earlier.clone());
+            member.start();
+        }
+        cluster.wait_until_serving().await;
+        until_archived(&cluster, 1, "").await;
+        put(&connect(&cluster.members[0]), "key", 4000).await.unwrap();
+
+        let (load, local) = (Rc::new(Load::default()), LocalSet::new());
+        let writer = local.spawn_local(write(Rc::clone(&load), cluster.endpoints()));
+        local.run_until(Box::pin(go_back_and_forward(&mut cluster, &archive, &earlier))).await;
+        load.stop.set(true);
+        let writes = local.run_until(writer).await.unwrap();
+        for member in &cluster.members {
+            writes.assert_stored_at(member).await;
+            assert!(!member.log().contains(" ERROR "), "{}", member.log());
+        }
+        let random = &mut SplitMix64::new(seed("releases::upgrade"));
+        assert_restorable((&archive, &cluster), 3, random).await;
+    });
+}
+
+async fn go_back_and_forward(cluster: &mut Cluster, archive: &Archive, earlier: &Path) {
+    for program in [None, Some(earlier), None] {
+        for n in 0..3 {
+            replace(cluster, n, program).await;
+            upload_from(cluster, n).await;
+            if n < 2 {
+                let refused = client(cluster, "upgrade finish").await;
+                assert_prints(&refused, false, &["runs an older release, so upgrade it"]);
+            }
+        }
+        // The next build finds such a write in a checkpoint, a base, the log and a segment.
+        compare_and_keep_value(cluster).await;
+        stdout(client(cluster, "defrag").await);
+        stdout(client(cluster, "backup now").await);
+        compare_and_keep_value(cluster).await;
+        assert_restores_with(earlier, archive, cluster).await;
+        assert!(cluster.members.iter().all(|member| logged_level(member) <= OLD_LEVEL));
+    }
+    let status: Value = stdout(client(cluster, "upgrade status -w json").await).parse().unwrap();
+    assert!(status["state"] == "held" && status["featureLevel"] == OLD_LEVEL.0, "{status}");
+    assert_prints(&client(cluster, "upgrade finish").await, true, &["no upgrade is pending"]);
+    for member in &cluster.members {
+        until("the level rises", async || logged_level(member) == FeatureLevel::LATEST).await;
+    }
+    upload_from(cluster, 0).await;
+}
+
+/// Restarts a member with another build. The last member is killed while it leads. On the way back,
+/// the first one needs a checkpoint of this build.
+async fn replace(cluster: &mut Cluster, n: usize, program: Option<&Path>) {
+    if n == 2 {
+        upload_from(cluster, n).await;
+        cluster.members[n].kill();
+    } else {
+        stop_member(&mut cluster.members[n]).await;
+    }
+    cluster.members[n].program = program.map(Path::to_owned);
+    if n == 0 && program.is_some() {
+        // Earlier cuts do not count, because the stopped member has those entries.
+        let segments = [1, 2].map(|n| newest_segment(&cluster.members[n]));
+        let is_cut = || !segments.iter().any(|path| path.exists());
+        fill_log_until(&cluster.members[2].endpoint(), is_cut).await;
+        return start_from_checkpoint(cluster, n, 2).await;
+    }
+    cluster.members[n].start();
+    wait_until_member_serves(&mut cluster.members[n]).await;
+}
+
+fn newest_segment(member: &Member) -> PathBuf {
+    let paths = std::fs::read_dir(member.files_dir()).unwrap().map(|file| file.unwrap().path());
+    paths.filter(|path| path.extension().is_some_and(|it| it == "wal")).max().unwrap()
+}
+
+/// Checks that the `earlier` build verifies the archive, and restores the current revision.
+async fn assert_restores_with(earlier: &Path, archive: &Archive, cluster: &Cluster) {
+    let at = revision(cluster).await;
+    until_archived(cluster, at, "").await;
+    let mut restored = Cluster::new(Kind::RaftKv, 1, &[]);
+    let member = &mut restored.members[0];
+    let flags = member.restore_flags().join(" ");
+    let restore = format!("backup restore {flags} --to-revision={at} --bump-revision=0");
+    for words in ["backup verify", &restore] {
+        isolated(earlier).env_clear().env("ETCD_BACKUP_URL", &archive.url).words(words).succeeds();
+    }
+    member.program = Some(earlier.to_owned());
+    member.start();
+    wait_until_member_serves(member).await;
+    let expected = connect(&cluster.members[cluster.leader().await]).hash_kv(at).await.unwrap();
+    assert_eq!(connect(member).hash_kv(0).await.unwrap().hash, expected.hash);
+}
