@@ -64,5 +64,6 @@ pub use bytes::Bytes;
 pub use proto::{
     authpb::Permission, authpb::permission::Type as PermissionType, backup as backup_api,
     etcdserverpb as api, follow as follow_api, keys as keys_api, members as members_api,
-    monitor as monitor_api, mvccpb::KeyValue, sharing as sharing_api, upgrade as upgrade_api,
+    monitor as monitor_api, mvccpb::KeyValue, sharing as sharing_api, status as status_api,
+    upgrade as upgrade_api,
 };

@@ -3,6 +3,7 @@
 use proto::monitor::{
     LogLevelRequest, LogLevelResponse, OverviewRequest, OverviewResponse, TopRequest, TopResponse,
 };
+use proto::status::{GatherRequest, GatherResponse};
 
 use crate::endpoints::Repeat;
 use crate::{Client, Error};
@@ -24,6 +25,14 @@ impl Client {
         self.endpoints
             .call(Repeat::Safe, "/raftkv.monitor.v1.Monitor/Overview", OverviewRequest {})
             .await
+    }
+
+    /// Returns the state of all members, which the responding member gathers. With `verify`, it also
+    /// commits a test entry, which takes up to three seconds.
+    pub async fn cluster_status(&self, verify: bool) -> Result<GatherResponse, Error> {
+        let mut request = GatherRequest::default();
+        request.verify = verify;
+        self.endpoints.call(Repeat::Safe, "/raftkv.status.v1.ClusterStatus/Gather", request).await
     }
 
     /// Has the responding member count its requests by client, user and prefix. The call takes the

@@ -15,6 +15,7 @@
 //! | [`members`] | `raftkv.members.v1` | joining a cluster, and how far members are behind |
 //! | [`backup`] | `raftkv.backup.v1` | the state of continuous backup, and revisions by time |
 //! | [`monitor`] | `raftkv.monitor.v1` | observing a member |
+//! | [`status`] | `raftkv.status.v1` | the state of all members, from any one |
 //! | [`keys`] | `raftkv.keys.v1` | browsing keys: folders, sizes, search and history |
 //! | [`sharing`] | `raftkv.sharing.v1` | quotas of prefixes, rates of users, and holders of budgets |
 //! | [`follow`] | `raftkv.follow.v1` | following another cluster, and taking over from it |
@@ -114,6 +115,11 @@ package!(
     /// Observing a member (package `raftkv.monitor.v1`).
     monitor,
     "generated/raftkv.monitor.v1"
+);
+package!(
+    /// The state of all members (package `raftkv.status.v1`).
+    status,
+    "generated/raftkv.status.v1"
 );
 package!(
     /// Browsing keys (package `raftkv.keys.v1`).

@@ -26,6 +26,7 @@ const PUBLIC_FILES: &[&str] = &[
     "members.proto",
     "backup.proto",
     "monitor.proto",
+    "status.proto",
     "keys.proto",
     "sharing.proto",
     "follow.proto",
@@ -36,16 +37,20 @@ const PUBLIC_FILES: &[&str] = &[
 const INTERNAL_FILES: &[&str] = &["log.proto", "checkpoint.proto", "peer.proto", "archive.proto"];
 
 /// The files whose services the JSON gateway serves, and the file that receives their descriptors.
-const GATEWAY_FILES: &[&str] = &["rpc.proto", "lock.proto", "election.proto", "members.proto", "monitor.proto", "keys.proto", "sharing.proto", "follow.proto"];
+const GATEWAY_FILES: &[&str] = &["rpc.proto", "lock.proto", "election.proto", "members.proto", "monitor.proto", "status.proto", "keys.proto", "sharing.proto", "follow.proto"];
 const DESCRIPTORS: &str = "../../support/proto-json/src/descriptors.bin";
 
 /// Names that the conversion of etcd's field names to Rust's makes unreadable, and paths that assume
 /// a nested module for each part of a package's name.
-const RENAMED: [(&str, &str); 6] = [
+const RENAMED: [(&str, &str); 10] = [
     ("peer_ur_ls", "peer_urls"),
     ("client_ur_ls", "client_urls"),
     ("super::super::super::", "crate::"),
     ("super::super::backup::v1::", "crate::backup::"),
+    ("super::super::follow::v1::", "crate::follow::"),
+    ("super::super::members::v1::", "crate::members::"),
+    ("super::super::monitor::v1::", "crate::monitor::"),
+    ("super::super::sharing::v1::", "crate::sharing::"),
     ("super::super::checkpoint::v1::", "crate::checkpoint::"),
     ("crate::checkpoint::v1::", "crate::checkpoint::"),
 ];
@@ -64,6 +69,7 @@ const EXTENSIBLE: &[&str] = &[
     ".raftkv.members.v1.HealthReport",
     ".raftkv.members.v1.MemberHealth",
     ".raftkv.sharing.v1",
+    ".raftkv.status.v1",
     ".raftkv.follow.v1",
     ".raftkv.upgrade.v1",
 ];

@@ -104,7 +104,7 @@ impl Shared {
 }
 
 /// A promotion clears `follows` at once, whereas the members' vitals change a little later.
-fn report(state: &ReadState, since: Index, follows: bool) -> HealthReport {
+pub(super) fn report(state: &ReadState, since: Index, follows: bool) -> HealthReport {
     let health = state.cluster_health(since);
     let mut report = HealthReport::default();
     report.member_id = state.status.id.0;

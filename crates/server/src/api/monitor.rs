@@ -61,7 +61,10 @@ fn log_level(
 }
 
 impl Shared {
-    async fn top(self: Arc<Self>, request: pb::TopRequest) -> Result<pb::TopResponse, Status> {
+    pub(super) async fn top(
+        self: Arc<Self>,
+        request: pb::TopRequest,
+    ) -> Result<pb::TopResponse, Status> {
         let or = |given: u32, default: usize| if given == 0 { default } else { given as usize };
         let time = match Duration::from_millis(request.milliseconds.into()) {
             Duration::ZERO => TOP_TIME,

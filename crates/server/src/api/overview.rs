@@ -13,11 +13,6 @@ impl Shared {
     pub(super) fn overview(&self, actor: &Actor) -> pb::OverviewResponse {
         let (state, clients, disk) =
             (self.published.load(), &self.setup.metrics.clients, &self.setup.metrics.disk);
-        let certificate = |(flag, certificate): (&str, cert_path::Certificate)| pb::Certificate {
-            flag: flag.to_owned(),
-            subject: certificate.subject,
-            expiry_second: certificate.valid.1,
-        };
         pb::OverviewResponse {
             header: Some(self.header_of(&state)),
             now_milliseconds: UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64,
@@ -50,6 +45,14 @@ impl Shared {
                 _ => Default::default(),
             },
         }
+    }
+}
+
+pub(super) fn certificate((flag, certificate): (&str, cert_path::Certificate)) -> pb::Certificate {
+    pb::Certificate {
+        flag: flag.to_owned(),
+        subject: certificate.subject,
+        expiry_second: certificate.valid.1,
     }
 }
 

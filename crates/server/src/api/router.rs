@@ -2,8 +2,8 @@
 
 use super::row::{Rpc, Rule, Scope};
 use super::{
-    auth, backup, cluster, cluster_health, election, follow, health, keys, kv, lease, lock,
-    maintenance, members, monitor, relay, sharing, upgrade, watch,
+    auth, backup, cluster, cluster_health, cluster_status, election, follow, health, keys, kv,
+    lease, lock, maintenance, members, monitor, relay, sharing, upgrade, watch,
 };
 use crate::node::shared::Shared;
 use crate::rpc::auth::TOKEN_SEPARATOR;
@@ -32,6 +32,7 @@ const SERVICES: &[(&str, Scope, &[Rpc])] = &[
     ("raftkv.backup.v1.Backup", Scope::Own, backup::RPCS),
     ("raftkv.backup.v1.Archive", Scope::Own, backup::ARCHIVE_RPCS),
     ("raftkv.monitor.v1.Monitor", Scope::Own, monitor::RPCS),
+    ("raftkv.status.v1.ClusterStatus", Scope::Own, cluster_status::RPCS),
     ("raftkv.keys.v1.Keys", Scope::Browsing, keys::RPCS),
     ("raftkv.sharing.v1.Sharing", Scope::Own, sharing::RPCS),
     ("raftkv.follow.v1.Follow", Scope::Following, follow::RPCS),
@@ -165,7 +166,8 @@ impl Shared {
     }
 }
 
-/// Finds the handler of a call on the peer port, which serves only `raftkv.members.v1`.
+/// Finds the handler of a call on the peer port, which serves only `raftkv.members.v1` and this
+/// member's part of the status.
 /// A caller with a peer certificate is a member; any other needs a token to change the cluster.
 ///
 /// # Errors
@@ -184,6 +186,9 @@ pub fn route_on_peer_port(
             .identify((&caller.client, caller.token()), auth)
             .unwrap_or_default(),
     };
+    if path == cluster_status::PART {
+        return Ok(Method::Unary(cluster_status::serve_part));
+    }
     let found = find(path).filter(|_| path.starts_with("/raftkv.members.v1."));
     // A join belongs in the audit log. The other calls are those of members among themselves.
     let recorded = found.filter(|(_, rpc)| rpc.rule == Rule::Admin);

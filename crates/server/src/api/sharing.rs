@@ -179,7 +179,7 @@ impl Shared {
         Ok(response)
     }
 
-    fn holders(&self) -> pb::HoldersResponse {
+    pub(super) fn holders(&self) -> pb::HoldersResponse {
         let (shares, mut response) = (&self.resources.shares, pb::HoldersResponse::default());
         let of_memory = Resource::ALL.map(|resource| {
             let (level, (largest, _)) = (shares.level(resource), shares.largest(resource, None)?);

@@ -602,6 +602,15 @@ pub const TOP_ROWS: usize = 100;
 pub const TOP_NAMES_MAX: usize = 4096;
 /// Calls of `Top` that count at the same time, because each costs every request time. Others wait.
 pub const TOP_WINDOWS_MAX: usize = 8;
+/// Time in which a peer must supply its part of the status. With [`ACTIVITY_TIME`] it stays below the
+/// time for which the peer port keeps a connection without a stream.
+pub const PART_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Time for which the peers' parts are reused, so that clients cannot flood the peer ports.
+pub const PARTS_AGE_MAX: Duration = Duration::from_millis(200);
+/// Time for which all members count their requests for `ClusterStatus/Activity`.
+pub const ACTIVITY_TIME: Duration = Duration::from_secs(2);
+/// Maximum number of such calls that run at once. Each takes a connection to every peer port.
+pub const ACTIVITY_CALLS_MAX: usize = 4;
 
 /// Size of a checkpoint from which it is loaded into huge pages. Each thread may leave a few of
 /// them partly used, which would be much of a small member's memory.

@@ -268,9 +268,13 @@ impl Running {
         tasks::spawn_on(self.control.handle(), space::warn_early(Arc::clone(&self.service)));
         let urls: Vec<String> =
             self.service.config.listen_client_urls.iter().map(Url::to_string).collect();
+        let config = &self.service.config;
+        let console = config.advertise_client_urls.iter().find(|url| url.socket_path().is_none());
+        let console = console.filter(|_| config.http.has_console).map(|url| format!("{url}/ui/"));
         info!(
             name = self.service.config.name,
             urls = urls.join(","),
+            console = console.as_deref(),
             version = VERSION,
             commit = self.service.setup.build.commit(),
             api = API_VERSION,

@@ -16,12 +16,15 @@ pub struct Description {
     pub name: &'static str,
     /// A clause about the member. It has no comma, because `member status` separates columns so.
     pub cause: &'static str,
-    advice: &'static str,
+    /// The action for an operator.
+    pub advice: &'static str,
 }
 
 pub fn describe(ailment: Ailment) -> Description {
     let (name, cause, advice) = match ailment {
-        Ailment::Stopping => ("stopping", "it is shutting down", ""),
+        Ailment::Stopping => {
+            ("stopping", "it is shutting down", "Start it again, unless it was removed")
+        }
         Ailment::DiskFull => ("disk_full", "its disk is full", "Add space"),
         Ailment::DiskStalled => (
             "disk_stalled",
@@ -52,9 +55,19 @@ pub fn describe(ailment: Ailment) -> Description {
             "If it does not catch up, check its disk, its link to the leader, and its log for an entry \
              that it cannot apply",
         ),
-        Ailment::Unreachable => ("unreachable", "it does not respond", ""),
-        Ailment::Unconfirmed => ("unconfirmed", "it has not confirmed a test entry in time", ""),
-        Ailment::Unknown => ("unknown", "it reports a problem that only a newer release knows", ""),
+        Ailment::Unreachable => (
+            "unreachable",
+            "it does not respond",
+            "Start it, or check its machine and its network. If its data is lost, replace it",
+        ),
+        Ailment::Unconfirmed => (
+            "unconfirmed",
+            "it has not confirmed a test entry in time",
+            "Check its process, its disk and its network",
+        ),
+        Ailment::Unknown => {
+            ("unknown", "it reports a problem that only a newer release knows", "Read its log")
+        }
     };
     Description { name, cause, advice }
 }
@@ -75,7 +88,22 @@ pub fn describe_impairment(impairment: Impairment) -> Description {
         }
         Impairment::JoinDiffers => ("join_differs", "its --join leads to another cluster"),
     };
-    Description { name, cause, advice: "" }
+    let advice = match impairment {
+        Impairment::DiskSlow => "Move other writers off the disk, or use a faster one",
+        Impairment::CheckpointsFail => "Fix the disk error in its log",
+        Impairment::ValuesLost => {
+            "Start all members. If that does not help, write the keys again, or restore a backup"
+        }
+        Impairment::EntryBlocked => "Keep the other members running, and read its log",
+        Impairment::ClockDiffers => "Synchronize the clocks",
+        Impairment::RetentionDiffers | Impairment::CompactionDiffers => {
+            "Give all members the same flags"
+        }
+        Impairment::JoinDiffers => {
+            "Keep one cluster, and let the other members join it with empty data directories"
+        }
+    };
+    Description { name, cause, advice }
 }
 
 impl Shared {

@@ -1,16 +1,22 @@
 //! The list of members, and the calls about it that run one at a time.
 
+use crate::base::limits::{ACTIVITY_CALLS_MAX, PARTS_AGE_MAX};
+use futures_util::future::BoxFuture;
 use proto::members::StatusResponse;
+use proto::status::MemberPart;
 use replica::Members;
 use std::time::Instant;
-use tokio::sync::{Mutex, MutexGuard, watch};
+use tokio::sync::{Mutex, MutexGuard, Semaphore, SemaphorePermit, watch};
 
-/// This member's view of the others. Both locks are held across awaits, by one call at a time.
+/// This member's view of the others. The locks are held across awaits, by one call at a time.
 pub struct Membership {
     known: watch::Sender<Members>,
     change: Mutex<()>,
     /// The last status of all members, and when they were asked.
     status: Mutex<Option<(Instant, StatusResponse)>>,
+    /// The last parts of the other members, and when they were complete.
+    parts: Mutex<Option<(Instant, Vec<MemberPart>)>>,
+    activity: Semaphore,
 }
 
 impl Membership {
@@ -20,6 +26,8 @@ impl Membership {
             known: watch::Sender::new(known),
             change: Mutex::default(),
             status: Mutex::default(),
+            parts: Mutex::default(),
+            activity: Semaphore::new(ACTIVITY_CALLS_MAX),
         }
     }
 
@@ -36,6 +44,22 @@ impl Membership {
     /// Waits until no other call at this member changes the members.
     pub async fn turn_to_change(&self) -> MutexGuard<'_, ()> {
         self.change.lock().await
+    }
+
+    /// Waits until this call may request the activity of the other members.
+    pub async fn turn_for_activity(&self) -> SemaphorePermit<'_> {
+        self.activity.acquire().await.expect("it is never closed")
+    }
+
+    /// Returns recent parts of the other members. A call waits for one collection at most.
+    pub async fn parts(&self, collect: BoxFuture<'_, Vec<MemberPart>>) -> Vec<MemberPart> {
+        let called = Instant::now();
+        let mut last = self.parts.lock().await;
+        if let Some((_, parts)) = last.as_ref().filter(|(at, _)| *at + PARTS_AGE_MAX >= called) {
+            return parts.clone();
+        }
+        let parts = collect.await;
+        last.insert((Instant::now(), parts)).1.clone()
     }
 
     /// Returns a status whose collection began after this call. All calls that have waited share one.

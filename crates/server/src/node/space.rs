@@ -26,8 +26,9 @@ pub fn note_limits(Sizes { memory, space, .. }: &Sizes) {
     info!(
         limit = mebibytes(memory.limit),
         source = memory.source,
-        quota = space.quota_bytes.filter(|it| *it < u64::MAX).map_or("off".to_owned(), mebibytes),
-        store = mebibytes(memory.store),
+        disk_quota =
+            space.quota_bytes.filter(|it| *it < u64::MAX).map_or("off".to_owned(), mebibytes),
+        memory_quota = mebibytes(memory.store),
         responses = size(memory.responses),
         requests = size(memory.requests),
         connections = memory.connections / CONNECTION_BYTES,

@@ -25,6 +25,9 @@ fn console_may_call_every_member_unless_it_is_disabled() {
 
         let mut http = Http::new(own);
         assert_eq!(http.get("/ui").0, 302);
+        assert_eq!(http.get("/").0, 302);
+        assert_eq!(Http::new(disabled).get("/").0, 404);
+        cluster.members[0].says(&format!("http://{own}/ui/"), 0).await;
         assert_eq!(http.get("/ui/").0, 200);
         let policy =
             http.head.lines().find(|it| it.starts_with("content-security-policy")).unwrap();

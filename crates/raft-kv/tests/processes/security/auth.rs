@@ -152,7 +152,7 @@ fn every_rpc_is_refused_without_a_user_and_administration_without_root() {
         assert_eq!(open, ["AuthStatus", "Authenticate"]);
         assert_eq!(
             for_users.join(" "),
-            "Alarm AuthStatus Authenticate Coverage DeleteRange LeaseGrant LeaseKeepAlive \
+            "Alarm AuthStatus Authenticate Coverage DeleteRange Gather LeaseGrant LeaseKeepAlive \
              LeaseLeases LeaseRevoke LeaseTimeToLive MemberList Overview Proclaim Progress Put QuotaList Range \
              RangeStream RatesList Resign RevisionAt Status Status Status Txn"
         );

@@ -82,7 +82,7 @@ pub fn allowed_origin(service: &Shared, headers: &HeaderMap) -> Option<HeaderVal
     is_allowed.then(|| origin.clone())
 }
 
-/// Returns the origins of the members' client URLs. The console calls every member, so that it keeps
+/// Returns the origins of the members' client URLs. The console may call any member, so that it keeps
 /// working when the one that served it fails.
 pub fn member_origins(service: &Shared) -> Vec<String> {
     let members = &service.published.load().known_members;

@@ -17,7 +17,7 @@ pub fn answer<B>(service: &Shared, request: &Request<B>) -> Option<Response<Byte
     {
         return None;
     }
-    if request.uri().path() == "/ui" {
+    if matches!(request.uri().path(), "/" | "/ui") {
         let mut moved = response(StatusCode::FOUND, TEXT, "");
         // A relative URL also works behind a proxy that adds a prefix.
         moved.headers_mut().insert(header::LOCATION, HeaderValue::from_static("ui/"));

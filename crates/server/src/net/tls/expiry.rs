@@ -37,12 +37,10 @@ impl Expiring {
             return;
         }
         for (flag, certificate) in &self.certificates {
-            let Certificate { subject, valid: (from, until), .. } = certificate;
-            // Tools that renew certificates do so with a third of the lifetime left.
-            let notice = ((until - from) / 5).min(CERTIFICATE_WARNING_TIME.as_secs().cast_signed());
+            let Certificate { subject, valid: (_, until), .. } = certificate;
             match certificate.check_validity(now) {
                 Err(why) => warn!("--{flag}: {why}"),
-                Ok(()) if until - now > notice => continue,
+                Ok(()) if !needs_renewal(certificate) => continue,
                 Ok(()) => warn!(
                     "--{flag}: the certificate {subject:?} expires at {}; replace the file, which \
                      needs no restart",
@@ -53,6 +51,14 @@ impl Expiring {
             self.warn_from.store(now + interval, Ordering::Relaxed);
         }
     }
+}
+
+/// Returns whether a certificate is invalid now, or about to expire.
+pub fn needs_renewal(certificate: &Certificate) -> bool {
+    let ((from, until), now) = (certificate.valid, UnixTime::now().as_secs().cast_signed());
+    // Tools that renew certificates do so with a third of the lifetime left.
+    let notice = ((until - from) / 5).min(CERTIFICATE_WARNING_TIME.as_secs().cast_signed());
+    now < from || until - now <= notice
 }
 
 impl FromFiles for SourceCertificates {

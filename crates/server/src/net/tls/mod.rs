@@ -11,6 +11,6 @@ mod trust;
 
 pub use cert_path::Certificate;
 pub use credentials::{Credentials, Protocols};
-pub use expiry::SourceCertificates;
+pub use expiry::{SourceCertificates, needs_renewal};
 pub use revocations::Revocations;
 pub use socket::TlsSocket;

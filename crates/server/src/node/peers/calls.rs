@@ -1,6 +1,6 @@
-//! Calls of the service `raftkv.members.v1.Members` at other members. They are rare, so each has a connection of its own.
+//! Unary calls at other members. They are rare, so each has a connection of its own.
 
-use crate::base::limits::PEER_CONNECT_TIMEOUT;
+use crate::base::limits::{ACTIVITY_TIME, PART_TIMEOUT, PEER_CONNECT_TIMEOUT};
 use crate::base::urls::Url;
 use crate::net::addresses::PeerAddresses;
 use crate::net::connections::socket::Socket;
@@ -10,11 +10,14 @@ use futures_util::future::select_ok;
 use hyper_util::rt::TokioIo;
 use proto::members::members_client::MembersClient;
 use proto::members::{ProgressRequest, ProgressResponse};
+use proto::status::cluster_status_client::ClusterStatusClient;
+use proto::status::{MemberPart, PartRequest};
 use replica::Member;
 use std::future::{Ready, ready};
 use std::io;
 use std::task::{Context, Poll};
 use std::time::Duration;
+use tonic::Code;
 use tonic::codegen::Service;
 use tonic::transport::{Channel, Endpoint, Uri};
 
@@ -37,11 +40,14 @@ pub(super) async fn greet(
     url: &Url,
     socket: Socket,
 ) -> Result<(MembersClient<Channel>, ProgressResponse), String> {
-    let connected = Connected(Some(dialer.secure(socket, url).await?));
-    let channel = Endpoint::from_static("http://peer").connect_with_connector(connected).await;
-    let mut client = MembersClient::new(channel.map_err(root_cause)?);
+    let mut client = MembersClient::new(channel(dialer.secure(socket, url).await?).await?);
     let progress = client.progress(ProgressRequest {}).await;
     Ok((client, progress.map_err(|status| status.message().to_owned())?.into_inner()))
+}
+
+async fn channel(socket: Socket) -> Result<Channel, String> {
+    let endpoint = Endpoint::from_static("http://peer");
+    endpoint.connect_with_connector(Connected(Some(socket))).await.map_err(root_cause)
 }
 
 /// Gives gRPC's channel a connection that is already open, once.
@@ -81,4 +87,43 @@ pub async fn progress_at(dialer: &Dialer, url: &Url) -> Option<ProgressResponse>
     // A TLS handshake takes up to two more round trips.
     let timeout = if url.is_tls() { 2 * PEER_CONNECT_TIMEOUT } else { PEER_CONNECT_TIMEOUT };
     within(timeout, connect(dialer, url, timeout)).await.ok().map(|(_, progress)| progress)
+}
+
+/// Requests a member's part of the status at all of its URLs; `None` from an older release.
+///
+/// # Errors
+/// Why the member has not supplied it in time.
+pub async fn part_of(
+    member: &Member,
+    addresses: &PeerAddresses,
+    request: &PartRequest,
+) -> Result<Option<MemberPart>, String> {
+    let mut calls = Vec::new();
+    for url in addresses.of(member) {
+        calls.push(Box::pin(part_at(&addresses.dialer, url, member.id.0, request.clone())));
+    }
+    if calls.is_empty() {
+        return Err("it has no peer URL".to_owned());
+    }
+    let counts = request.activity.is_some_and(|it| it.depth > 0);
+    let timeout = if counts { PART_TIMEOUT + ACTIVITY_TIME } else { PART_TIMEOUT };
+    match tokio::time::timeout(timeout, select_ok(calls)).await {
+        Ok(result) => result.map(|(part, _)| part),
+        Err(_) => Err("timed out waiting for a response".to_owned()),
+    }
+}
+
+async fn part_at(
+    dialer: &Dialer,
+    url: Url,
+    id: u64,
+    request: PartRequest,
+) -> Result<Option<MemberPart>, String> {
+    let mut client = ClusterStatusClient::new(channel(dialer.dial(&url).await?).await?);
+    match client.part(request).await {
+        Ok(part) if part.get_ref().id == id => Ok(Some(part.into_inner())),
+        Ok(_) => Err(format!("another member responds at {url}")),
+        Err(status) if status.code() == Code::Unimplemented => Ok(None),
+        Err(status) => Err(status.message().to_owned()),
+    }
 }

@@ -4,6 +4,7 @@
 
 mod identifier;
 pub mod jwt;
+pub mod member_proof;
 mod passwords;
 pub mod simple_token;
 

@@ -1,0 +1,183 @@
+//! The service `raftkv.status.v1.ClusterStatus`: the state of all members, from any one.
+//!
+//! Members send each other complete parts. The member that serves a client applies its rights.
+
+use super::access::authorize;
+use super::cluster_health::report;
+use super::row::{Rpc, Rule};
+use crate::node::health::{describe, describe_impairment};
+use crate::node::peers::calls::part_of;
+use crate::node::shared::Shared;
+use crate::rpc::auth::member_proof;
+use crate::rpc::call::{Call, Caller};
+use bytes::Bytes;
+use proto::status as pb;
+use raft::Index;
+use replica::{Action, Actor, Ailment, Impairment, Member, ReadState};
+use std::sync::Arc;
+use tasks::join_few;
+use tonic::Status;
+
+/// The only method of this service that the peer port serves.
+pub(super) const PART: &str = "/raftkv.status.v1.ClusterStatus/Part";
+
+/// The RPCs of `raftkv.status.v1.ClusterStatus`.
+pub(super) const RPCS: &[Rpc] = &[
+    Rpc::unary(
+        "Gather",
+        Rule::User,
+        &["raftkv/status/gather"],
+        |service, caller, message, call| {
+            let (service, actor) = (Arc::clone(service), caller.actor.clone());
+            call.answer_read_in_task(message, move |request: pb::GatherRequest| {
+                Arc::clone(&service).gather_status(actor.clone(), request.verify)
+            });
+        },
+    ),
+    Rpc::unary(
+        "Activity",
+        Rule::Admin,
+        &["raftkv/status/activity"],
+        |service, _, message, call| {
+            let service = Arc::clone(service);
+            call.answer_read_in_task(message, move |request: pb::ActivityRequest| {
+                Arc::clone(&service).gather_activity(request)
+            });
+        },
+    ),
+    Rpc::unary("Part", Rule::Admin, &[], serve_part),
+];
+
+/// Serves `Part`. It checks the rights itself, because the peer port applies no [`Rule`].
+pub(super) fn serve_part(service: &Arc<Shared>, caller: &Caller, message: Bytes, call: Call) {
+    let (service, actor) = (Arc::clone(service), caller.actor.clone());
+    call.answer_in_task(message, move |request| service.authorized_part(actor, request));
+}
+
+impl Shared {
+    async fn authorized_part(
+        self: Arc<Self>,
+        actor: Actor,
+        request: pb::PartRequest,
+    ) -> Result<pb::MemberPart, Status> {
+        if !member_proof::is_valid(self.published.load().cluster.auth.token_key(), &request.proof) {
+            authorize(&self.published.load(), &actor, Action::Administer)?;
+        }
+        self.own_part(request.activity).await
+    }
+
+    async fn gather_status(
+        self: Arc<Self>,
+        actor: Actor,
+        verify: bool,
+    ) -> Result<pb::GatherResponse, Status> {
+        let test = async { if verify { self.test_cluster(None).await } else { Index(0) } };
+        let others = self.membership.parts(Box::pin(self.parts_of_others(None)));
+        let (since, others) = tokio::join!(test, others);
+        let mut response = pb::GatherResponse::default();
+        response.members.push(Arc::clone(&self).own_part(None).await?);
+        response.members.extend(others);
+
+        let state = self.published.load();
+        response.has_failed_test = since == Index(u64::MAX);
+        // No member has confirmed an entry that was not committed, which would hide the real causes.
+        let since = if response.has_failed_test { Index(0) } else { since };
+        response.health = Some(report(&state, since, self.needs_source(&state)));
+        response.faults = faults(&state, since);
+        for alarm in self.source_alarms() {
+            let mut fault = pb::Fault::default();
+            (fault.member_id, fault.name) = (state.status.id.0, "alarm".to_owned());
+            fault.cause = format!("its source has the alarm {}", alarm.alarm().as_str_name());
+            fault.remedy = "Remove its cause at the source".to_owned();
+            response.faults.push(fault);
+        }
+        response.feature_level = state.cluster.feature_level.0;
+        let is_admin = authorize(&state, &actor, Action::Administer).is_ok();
+        for part in &mut response.members {
+            if let (Some(overview), Actor::User { name, .. }) = (&mut part.overview, &actor) {
+                overview.user = name.clone();
+            }
+            if !is_admin {
+                redact(part);
+            }
+        }
+        Ok(response)
+    }
+
+    async fn gather_activity(
+        self: Arc<Self>,
+        request: pb::ActivityRequest,
+    ) -> Result<pb::ActivityResponse, Status> {
+        let _turn = self.membership.turn_for_activity().await;
+        let own = Arc::clone(&self).own_part(Some(request));
+        let (own, others) = tokio::join!(own, self.parts_of_others(Some(request)));
+        let mut response = pb::ActivityResponse::default();
+        response.members.push(own?);
+        response.members.extend(others);
+        Ok(response)
+    }
+
+    async fn parts_of_others(&self, activity: Option<pb::ActivityRequest>) -> Vec<pb::MemberPart> {
+        let mut request = pb::PartRequest::default();
+        request.activity = activity;
+        request.proof = member_proof::of(self.published.load().cluster.auth.token_key());
+        let (known, mut calls) = (self.published.load().known_members.clone(), Vec::new());
+        for member in known.present() {
+            if member.id.0 != self.setup.cluster.own.0 {
+                calls.push(self.part_of_other(member, &request));
+            }
+        }
+        join_few(calls).await
+    }
+
+    async fn part_of_other(&self, member: &Member, request: &pb::PartRequest) -> pb::MemberPart {
+        let health = self.published.load().cluster_health(Index(0));
+        let result = match health.members.get(&member.id).and_then(|it| it.ailment) {
+            // A member that is known to be silent would delay every call by the timeout.
+            Some(Ailment::Unreachable) => Err(describe(Ailment::Unreachable).cause.to_owned()),
+            _ => part_of(member, &self.setup.addresses, request).await,
+        };
+        let mut missing = pb::MemberPart::default();
+        (missing.id, missing.is_older) = (member.id.0, result.is_ok());
+        missing.error = match result {
+            Ok(Some(part)) => return part,
+            Ok(None) => "it runs an older release".to_owned(),
+            Err(why) => why,
+        };
+        missing
+    }
+}
+
+fn faults(state: &ReadState, since: Index) -> Vec<pb::Fault> {
+    let mut faults = Vec::new();
+    for (id, member) in state.cluster_health(since).members {
+        let impairments = Impairment::ALL.into_iter().filter(|it| member.impairments.contains(*it));
+        let ailment = member.ailment.map(describe);
+        for words in ailment.into_iter().chain(impairments.map(describe_impairment)) {
+            let mut fault = pb::Fault::default();
+            (fault.member_id, fault.name) = (id.0, words.name.to_owned());
+            (fault.cause, fault.remedy) = (words.cause.to_owned(), words.advice.to_owned());
+            faults.push(fault);
+        }
+    }
+    faults
+}
+
+/// Removes the texts that may name the archive, the source or a key. The facts that remain of
+/// following are also among the metrics.
+fn redact(part: &mut pb::MemberPart) {
+    if let Some(backup) = part.overview.as_mut().and_then(|it| it.backup.as_mut()) {
+        (backup.url, backup.error) = Default::default();
+    }
+    if let Some(coverage) = &mut part.coverage {
+        coverage.cleanup_error.clear();
+        coverage.status = part.overview.as_ref().and_then(|it| it.backup.clone());
+    }
+    if let Some(shown) = &mut part.following {
+        let all = std::mem::take(shown);
+        (shown.state, shown.lag_milliseconds) = (all.state, all.lag_milliseconds);
+        if !all.obstacles.is_empty() {
+            shown.obstacles.push("there is an obstacle that only administrators see".to_owned());
+        }
+    }
+}
