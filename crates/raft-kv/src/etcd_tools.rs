@@ -14,6 +14,7 @@ const NOT_IN_ETCDCTL: &[&str] = &[
     "cert",
     "inspect",
     "doctor",
+    "status",
     "recover",
     "hashkv",
     "backup",

@@ -55,6 +55,8 @@ enum Command {
     Playground(playground::Options),
     /// Create a CA, and TLS certificates for members and clients
     Cert(cert::Options),
+    /// Check the whole cluster from any endpoint; exits with 1 if something needs an operator
+    Status,
     /// Print the contents of a member's data directory, and mark corrupt parts
     Inspect(inspect::Options),
     /// Check a member's data directory for corruption, and report what a restart would do
@@ -170,6 +172,7 @@ impl Program {
             Command::Server { flags } => server::run(ServerName::RaftKv, flags, COMMIT),
             Command::Playground(options) => playground::run(&options),
             Command::Cert(options) => cert::run(options, &global),
+            Command::Status => cli::status(&global),
             Command::Inspect(options) => inspect::run(&options, global.write_out()),
             Command::Doctor(options) => doctor::run(&options),
             Command::Recover(options) => recover::run(&options),

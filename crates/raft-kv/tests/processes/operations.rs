@@ -7,3 +7,4 @@ mod data_dirs;
 mod health;
 mod monitoring;
 mod service_manager;
+mod status;

@@ -112,6 +112,12 @@ fn value_that_no_member_has_fails_only_its_own_reads_until_it_is_overwritten() {
         .await;
 
         assert!(sum(&cluster.members[0], &["raftkv_value_read_failures_total"]) >= 1.0);
+        until("`status` fails for the loss", async || {
+            let output = crate::support::command::client(&cluster, "status -w json").await;
+            !output.status.success()
+                && String::from_utf8_lossy(&output.stdout).contains("values_lost")
+        })
+        .await;
 
         let joiner = cluster.add();
         joiner.start();

@@ -1,0 +1,32 @@
+//! The command `status`: the state of the whole cluster, and its problems with their remedies.
+
+mod findings;
+mod output;
+mod survey;
+#[cfg(test)]
+mod tests;
+
+use std::process::ExitCode;
+
+use crate::arguments::Global;
+use crate::backup_status::is_json;
+use crate::failure::Failure;
+use crate::observers::Shared;
+use findings::Findings;
+
+/// Prints the state of the cluster. Fails unless every member was checked, and nothing needs an
+/// operator.
+pub fn status(global: &Global) -> ExitCode {
+    let shown = crate::in_session_sharing(Some(Shared::Members), global, async |session| {
+        let is_json = is_json(session.format)?;
+        let survey = survey::take(session).await?;
+        let findings = Findings::of(&survey);
+        session.print(if is_json {
+            output::as_json(&survey, &findings)
+        } else {
+            output::as_text(&survey, &findings)
+        })?;
+        if findings.problems.is_empty() { Ok(()) } else { Err(Failure::error("")) }
+    });
+    shown.map_or_else(Failure::report, |()| ExitCode::SUCCESS)
+}

@@ -1,0 +1,250 @@
+//! Decides which facts of a survey need an operator.
+
+use std::collections::BTreeMap;
+
+use proto::backup::State as Backup;
+use proto::follow::State as Following;
+
+use super::survey::{Member, Survey, backup_of};
+use crate::moment::local_time;
+
+/// The share of a quota from which the members' logs warn too.
+const QUOTA_WARNING_PERCENT: u64 = 80;
+/// The lags of the alerts `RaftKvBackupBehind` and `RaftKvFollowLagging`.
+const BACKUP_LAG_MILLISECONDS_MAX: u64 = 15 * 60_000;
+const FOLLOW_LAG_MILLISECONDS_MAX: u64 = 60_000;
+
+/// Impairments that the comparison of the settings reports too, with the values.
+const OF_SETTINGS: [&str; 2] = ["compaction_differs", "retention_differs"];
+
+/// A fault that needs an operator.
+pub(super) struct Problem {
+    /// A fixed word, which programs match.
+    pub(super) kind: String,
+    /// The names of the members that have it; empty for a problem of the cluster.
+    pub(super) members: Vec<String>,
+    pub(super) cause: String,
+    pub(super) remedy: String,
+}
+
+#[derive(Default)]
+pub(super) struct Findings {
+    pub(super) problems: Vec<Problem>,
+    /// Facts that do not change the exit code.
+    pub(super) notes: Vec<String>,
+}
+
+impl Findings {
+    pub(super) fn of(survey: &Survey) -> Findings {
+        let mut findings = Findings::default();
+        findings.check_cluster(survey);
+        for member in &survey.members {
+            findings.check_health(survey, member);
+            findings.check_space(member);
+            findings.check_backup(survey, member);
+            findings.check_following(member);
+            findings.check_certificates(member);
+        }
+        findings.compare_settings(survey);
+        findings.note_releases(survey);
+        findings
+    }
+
+    /// Adds a problem, or the member to an equal one.
+    fn add(&mut self, kind: &str, member: Option<&Member>, cause: &str, remedy: &str) {
+        let name = member.map(|it| it.peer.name.clone());
+        match self.problems.iter_mut().find(|it| it.kind == kind && it.cause == cause) {
+            Some(equal) => equal.members.extend(name),
+            None => self.problems.push(Problem {
+                kind: kind.to_owned(),
+                members: Vec::from_iter(name),
+                cause: cause.to_owned(),
+                remedy: remedy.to_owned(),
+            }),
+        }
+    }
+
+    fn check_cluster(&mut self, survey: &Survey) {
+        let own = survey.name_of(survey.health.member_id);
+        if survey.health.tolerated_failures < 0 || survey.health.leader == 0 {
+            let remedy = "Ask the other members too, which may still form a quorum. Start or \
+                          reconnect a majority; if it is lost for good, see `raft-kv recover --help`";
+            self.add("no_quorum", None, &format!("{own} sees no working quorum"), remedy);
+        } else if survey.has_failed_test {
+            let cause = format!("{own} could not commit a test entry in time");
+            self.add("no_commit", None, &cause, "Check the members' disks, links and load");
+        }
+        for alarm in &survey.overview.alarms {
+            let cause =
+                format!("{} has the alarm {}", survey.name_of(alarm.member_id), alarm.r#type);
+            self.add("alarm", None, &cause, &alarm.advice);
+        }
+    }
+
+    fn check_health(&mut self, survey: &Survey, member: &Member) {
+        let (id, at) = (member.peer.id, Some(member));
+        let verdict =
+            survey.health.members.iter().find(|it| it.id == id).cloned().unwrap_or_default();
+        let faults = Vec::from_iter(survey.faults.iter().filter(|it| it.member_id == id));
+        for fault in faults.iter().filter(|it| !OF_SETTINGS.contains(&it.name.as_str())) {
+            self.add(&fault.name, at, &fault.cause, &fault.remedy);
+        }
+        if !verdict.ailment.is_empty() && faults.iter().all(|it| it.name != verdict.ailment) {
+            self.add(&verdict.ailment, at, &verdict.cause, "Check that it runs, and read its log");
+        }
+        for other in verdict.cut_off_from.iter().filter(|other| **other > id) {
+            let cause = format!(
+                "{} and {} do not reach each other",
+                member.peer.name,
+                survey.name_of(*other)
+            );
+            self.add("cut_off", None, &cause, "Check the network between their peer URLs");
+        }
+        if member.part.overview.is_none() && verdict.ailment.is_empty() {
+            let remedy = if member.part.is_older {
+                "Run this command where its client URL is reachable, until all members are upgraded"
+            } else {
+                "Retry; if that fails too, check that the other members can connect to its peer URL"
+            };
+            let cause = format!("it could not be checked: {}", member.part.error);
+            self.add("unchecked", at, &cause, remedy);
+        }
+    }
+
+    fn check_space(&mut self, member: &Member) {
+        let Some(overview) = &member.part.overview else { return };
+        let space = member.part.space.unwrap_or_default();
+        let combined = if member.part.space.is_none() { overview.quota_bytes } else { 0 };
+        for (name, used, quota, enlarge) in [
+            (
+                "disk",
+                overview.store_bytes,
+                space.disk_quota_bytes,
+                "enlarge the volume or --quota-backend-bytes",
+            ),
+            (
+                "memory",
+                space.memory_bytes,
+                space.memory_quota_bytes,
+                "add memory and raise --memory-limit",
+            ),
+            ("store", overview.store_bytes, combined, "raise the limit that its log names"),
+        ] {
+            let percent = used.saturating_mul(100).checked_div(quota).unwrap_or(0);
+            if percent >= QUOTA_WARNING_PERCENT {
+                let cause = format!("the store uses {percent} % of the {name} quota");
+                let remedy = format!("Delete keys (see `raft-kv du`) and compact, or {enlarge}");
+                self.add("quota", Some(member), &cause, &remedy);
+            }
+        }
+        if space.is_disk_low {
+            let remedy = "Add space, but delete no file in the data directory";
+            self.add("disk_low", Some(member), "its disk is nearly full", remedy);
+        }
+    }
+
+    fn check_backup(&mut self, survey: &Survey, member: &Member) {
+        const REMEDY: &str = "Check the archive; `raft-kv backup status` has the details";
+        let Some(backup) = backup_of(&member.part) else { return };
+        let (at, leads) = (Some(member), member.peer.id == survey.health.leader);
+        match backup.state() {
+            Backup::Off if survey.has_backup() => {
+                let cause = "nothing is backed up while it leads";
+                self.add("backup_off", at, cause, "Give it the others' --backup-url");
+            }
+            Backup::Failing => {
+                let what =
+                    if leads { "the backup fails" } else { "it could not continue the backup" };
+                let why = if backup.error.is_empty() {
+                    "only administrators see the cause"
+                } else {
+                    backup.error.as_str()
+                };
+                self.add("backup_failing", at, &format!("{what}: {why}"), REMEDY);
+            }
+            Backup::Starting | Backup::Standby if leads => {
+                let cause = "the backup is starting, so new writes cannot be restored yet";
+                self.add("backup_starting", at, cause, "Wait; if it lasts, read the leader's log");
+            }
+            Backup::Running if backup.lag_milliseconds > BACKUP_LAG_MILLISECONDS_MAX => {
+                let cause = format!("the backup is {} s behind", backup.lag_milliseconds / 1000);
+                self.add("backup_behind", at, &cause, REMEDY);
+            }
+            _ => {}
+        }
+        if let Some(it) = member.part.coverage.as_ref().filter(|it| !it.cleanup_error.is_empty()) {
+            let error = &it.cleanup_error;
+            self.notes.push(format!("The archive grows, because its cleanup fails: {error}"));
+        }
+        if leads && backup.gap_before_revision > 0 {
+            let note = "Some past states cannot be restored; see `raft-kv backup status`";
+            self.notes.push(note.to_owned());
+        }
+    }
+
+    fn check_following(&mut self, member: &Member) {
+        let Some(status) = &member.part.following else { return };
+        let lags = status.lag_milliseconds > FOLLOW_LAG_MILLISECONDS_MAX;
+        let of_state = match status.state() {
+            Following::Copying => Some("the copy of the source is not complete yet"),
+            Following::Broken => Some("the cluster has stopped following"),
+            Following::Promoting => Some("a promotion has not finished"),
+            Following::Fenced => Some("the cluster is fenced, and serves no client"),
+            Following::Following if lags => Some("the copy is over a minute behind its source"),
+            _ => None,
+        };
+        for cause in status.obstacles.iter().map(String::as_str).chain(of_state) {
+            let remedy = "Run `raft-kv follow status`, which names the next step";
+            self.add("following", Some(member), cause, remedy);
+        }
+    }
+
+    fn check_certificates(&mut self, member: &Member) {
+        for certificate in &member.part.expiring {
+            let cause = format!(
+                "the certificate {:?} in --{} is invalid or expires soon; it ends at {}",
+                certificate.subject,
+                certificate.flag,
+                local_time(certificate.expiry_second.try_into().unwrap_or(0))
+            );
+            let remedy = "Renew it and replace the file, which needs no restart";
+            self.add("certificate", Some(member), &cause, remedy);
+        }
+    }
+
+    fn compare_settings(&mut self, survey: &Survey) {
+        let mut flags: BTreeMap<&str, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();
+        for member in &survey.members {
+            for setting in &member.part.settings {
+                let values = flags.entry(&setting.flag).or_default();
+                values.entry(&setting.value).or_default().push(&member.peer.name);
+            }
+        }
+        for (flag, values) in flags.iter().filter(|(_, values)| values.len() > 1) {
+            let values = values.iter().map(|(value, at)| format!("{value} at {}", at.join(", ")));
+            let cause = format!("--{flag} differs: {}", Vec::from_iter(values).join("; "));
+            let remedy = "Give all members the same value, and restart them one at a time";
+            self.add("setting_differs", None, &cause, remedy);
+        }
+    }
+
+    fn note_releases(&mut self, survey: &Survey) {
+        for Member { peer, part } in &survey.members {
+            if part.is_older && part.overview.is_some() {
+                let following = if part.following.is_none() { ", following" } else { "" };
+                self.notes.push(format!(
+                    "{} runs an older release. Not checked there: settings, free disk space, \
+                     impairments such as lost values{following}",
+                    peer.name
+                ));
+            }
+        }
+        let supported = survey.members.iter().map(|it| it.part.supported_level).min();
+        if let Some(level) = supported.filter(|it| *it > survey.feature_level) {
+            self.notes.push(format!(
+                "All members support feature level {level}. `raft-kv upgrade finish` raises it; \
+                 after that no member can return to an earlier release"
+            ));
+        }
+    }
+}

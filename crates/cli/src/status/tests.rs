@@ -1,0 +1,69 @@
+//! The findings for faults that are expensive to cause in real processes.
+
+use proto::members::MemberHealth;
+use proto::monitor::Peer;
+
+use super::findings::Findings;
+use super::output::as_text;
+use super::survey::{Member, Survey};
+
+/// Checks the kinds of the problems after a change to a healthy cluster, and returns the screen.
+#[track_caller]
+fn assert_finds(kinds: &[&str], change: fn(&mut Survey)) -> String {
+    let mut survey = Survey { feature_level: 18, ..Survey::default() };
+    (survey.health.member_id, survey.health.leader) = (1, 1);
+    for id in 1..=3 {
+        let peer = Peer { id, name: format!("m{id}"), is_voter: true, ..Peer::default() };
+        let mut member = Member { peer, ..Member::default() };
+        (member.part.overview, member.part.supported_level) = (Some(Default::default()), 18);
+        survey.members.push(member);
+        let mut verdict = MemberHealth::default();
+        verdict.id = id;
+        survey.health.members.push(verdict);
+    }
+    change(&mut survey);
+    let findings = Findings::of(&survey);
+    assert_eq!(Vec::from_iter(findings.problems.iter().map(|it| it.kind.as_str())), kinds);
+    as_text(&survey, &findings)
+}
+
+#[test]
+fn broken_link_missing_part_and_fence_are_problems() {
+    assert_finds(&["no_commit"], |it| it.has_failed_test = true);
+    assert_finds(&["unchecked"], |it| it.members[2].part.overview = None);
+    assert_finds(&["cut_off"], |it| {
+        it.health.members[1].cut_off_from.push(3);
+        it.health.members[2].cut_off_from.push(2);
+    });
+    let screen = assert_finds(&["following"], |it| {
+        for member in &mut it.members {
+            member.part.following.get_or_insert_default().set_state(proto::follow::State::Fenced);
+        }
+    });
+    assert!(screen.contains("Problem: m1, m2, m3: the cluster is fenced"), "{screen}");
+}
+
+#[test]
+fn nearly_full_quota_is_named_with_its_own_remedy() {
+    let screen = assert_finds(&["quota"], |it| {
+        let space = it.members[1].part.space.get_or_insert_default();
+        (space.memory_bytes, space.memory_quota_bytes) = (8 << 20, 10 << 20);
+    });
+    assert!(screen.contains("Memory quota    8.0 MiB of 10.0 MiB (80 %)"), "{screen}");
+    assert!(screen.contains("--memory-limit"), "{screen}");
+}
+
+#[test]
+fn held_level_is_a_note_once_all_members_support_more() {
+    const FINISH: &str = "raft-kv upgrade finish";
+    assert!(!assert_finds(&[], |_| ()).contains(FINISH));
+    assert!(assert_finds(&[], |it| it.feature_level = 15).contains(FINISH));
+    let mixed =
+        assert_finds(&[], |it| (it.feature_level, it.members[0].part.supported_level) = (15, 0));
+    assert!(!mixed.contains(FINISH));
+}
+
+#[test]
+fn control_characters_in_a_name_do_not_reach_the_terminal() {
+    assert!(!assert_finds(&[], |it| it.members[0].peer.name.push('\x1b')).contains('\x1b'));
+}
