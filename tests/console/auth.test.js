@@ -175,8 +175,9 @@ test("token is not sent to another cluster at a member's advertised URL", async 
       request.url().startsWith(stranger.url) && tokens.push(request.headers().authorization),
   );
   await logIn(page, "root");
+  await see(page, ".chart footer", /m1.*m2.*m3/);
+  await cluster.members[0].kill();
   await until("the stranger is contacted", () => tokens.length);
-  await see(page, ".chart footer", /m1.*m2/);
-  await see(page, ".card footer", "cannot reach 1 running member");
+  await see(page, ".health", "1 of 3 down");
   assert.deepEqual(tokens.filter(Boolean), []);
 });

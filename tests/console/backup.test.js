@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { renameSync, writeFileSync } from "node:fs";
 import { test } from "node:test";
-import { confirm, go, openConsole, press, see, seeNo } from "./support/browser.js";
+import { alter, confirm, go, openConsole, press, see, seeNo } from "./support/browser.js";
 import { BINARY, Cluster } from "./support/cluster.js";
 
 const ARCHIVE = "--backup-url=file://DIRECTORY/archive";
@@ -32,11 +32,11 @@ test("restorable times come from the leader, and followers that cannot back up a
 
   await leader.kill();
   await own.kill();
-  await see(page, ".card footer", "reaches no leader");
+  await see(page, ".card footer", "There is no leader");
   await see(page, ".stat", /Backup\s*Unknown/);
 });
 
-test("follower's page says why the backup is unknown if it cannot reach the leader", async (t) => {
+test("follower's page shows the backup although the browser cannot reach the leader", async (t) => {
   const cluster = await Cluster.start(t, 3, [ARCHIVE]);
   const leader = await cluster.leader();
   const [follower] = cluster.members.filter((member) => member !== leader);
@@ -48,8 +48,8 @@ test("follower's page says why the backup is unknown if it cannot reach the lead
   );
   await page.reload();
   await see(page, ".health", "Healthy");
-  await see(page, ".stat", /Backup\s*Unknown\s*browser cannot reach the leader/);
-  await see(page, ".card footer", new RegExp(`leader, ${leader.name},.*client certificates`));
+  await see(page, ".stat", /Backup\s*Up to date/);
+  await see(page, ".facts", /Oldest restorable\d{4}-/);
 });
 
 test("encryption key and lost history are shown", async (t) => {
@@ -77,7 +77,9 @@ test("gaps and cleanup errors fit a narrow screen, and an older leader is explai
   const closed = [10, 20, 30].map((it) => ({ after: state(it), before: state(it + 5) }));
   const gaps = [...closed, { after: state(40), cause: "a segment is missing" }];
   const json = { status, gaps, cleanup_error: `cannot delete ${"x".repeat(200)}` };
-  await page.route("**/backup/coverage*", (route) => route.fulfill({ json }));
+  await alter(page, "status/gather", ({ members }) =>
+    Object.assign(members[0], { coverage: json }),
+  );
   await see(page, ".facts", /Not known yetGaps4Last verifiedNot yet/);
   await see(page, ".notice", /Gap since .*revision 40.*A segment is missing/);
   await see(page, ".notice", /Cleanup fails.*Cannot delete/);
@@ -85,8 +87,7 @@ test("gaps and cleanup errors fit a narrow screen, and an older leader is explai
   await press(page.locator(".card", { has: page.locator(".facts") }), "Next");
   await see(page, ".notice", /Gap between .*revision 10.*revision 15/);
 
-  const missing = { status: 404, json: { code: 5, message: "Not Found" } };
-  await page.route("**/backup/coverage*", (route) => route.fulfill(missing));
+  await alter(page, "status/gather", ({ members }) => delete members[0].coverage);
   await see(page, ".card footer", "older release");
   await see(page, ".stat", /Backup\s*Up to date/);
 });

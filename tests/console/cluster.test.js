@@ -1,7 +1,16 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
-import { confirm, go, memberRow, openConsole, press, see, seeNo } from "./support/browser.js";
+import {
+  alter,
+  confirm,
+  go,
+  memberRow,
+  openConsole,
+  press,
+  see,
+  seeNo,
+} from "./support/browser.js";
 import { BINARY, Cluster, freePorts, until } from "./support/cluster.js";
 
 test("death of the leader that served the page shows within a second, and edits continue", async (t) => {
@@ -63,15 +72,26 @@ test("lost quorum and lost connection are reported, and the page recovers", asyn
   await seeNo(page, ".outage .notice", "");
 });
 
-test("members that the browser cannot reach are still listed as up", async (t) => {
+test("members that the browser cannot reach have charts and load", async (t) => {
   const cluster = await Cluster.start(t, 3);
   const [closed] = await freePorts(1);
   await cluster.readvertise(cluster.members[2], `http://127.0.0.1:${closed}`);
   const page = await openConsole(t, cluster.members[0].url);
-  await see(page, ".chart footer", /m1.*m2/);
-  await see(page, ".card footer", "cannot reach 1 running member");
+  await see(page, ".chart footer", /m1.*m2.*m3/);
   await see(memberRow(page, "m3"), "td", "Up to date");
   await see(page, ".health", "Healthy");
+  await go(page, "load");
+  await see(page, ".page-header", "3 of 3 members");
+});
+
+test("total that lacks a running member is a gap, and the page says why", async (t) => {
+  const cluster = await Cluster.start(t, 3);
+  const page = await openConsole(t, cluster.members[0].url);
+  await see(page, ".chart footer", /All\s*\d/);
+  await alter(page, "status/gather", (json) => json.members.pop());
+  await see(page, ".chart footer", /All\s*–/);
+  await see(page, ".card footer", "No data from 1 running member");
+  await see(page, ".stat", "0 or more");
 });
 
 test("catch-up of a member shows its progress", async (t) => {
@@ -123,7 +143,8 @@ test("alarm, quota, backup and certificate expiry are shown", async (t) => {
   await until("the store is full", isRefused);
   await see(page, ".notice", "NOSPACE at m1");
   await see(page, ".health", "Alarm NOSPACE");
-  await see(page, ".chart header", "Quota 1.91 MiB");
+  await see(page, ".chart header", "Disk quota 1.91 MiB");
+  await see(page, ".stat", /Disk: .* of 1.91 MiB.*Memory: /);
 });
 
 test("theme and pages can be chosen by keyboard, and the theme survives a reload", async (t) => {

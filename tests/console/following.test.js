@@ -93,8 +93,7 @@ test("relaying cluster is not taken for another one, and only administrators see
   await see(page, ".facts", /StateFollowing.*RelayOn/);
   await page.reload();
   await see(page, ".facts", /StateFollowing.*RelayOn/);
-  await page.waitForResponse(`${relay.members[1].url}/v3/raftkv/monitor/overview*`);
-  await page.waitForResponse(`${relay.members[2].url}/v3/raftkv/monitor/overview*`);
+  await see(page, ".chart footer", /m1.*m2.*m3/);
 
   await relay.members[0].kill();
   await see(page, ".health", "1 of 3 down");

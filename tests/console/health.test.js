@@ -1,7 +1,7 @@
 // The members' verdicts on the page of the cluster.
 
 import { test } from "node:test";
-import { memberRow, openConsole, see } from "./support/browser.js";
+import { alter, memberRow, openConsole, see } from "./support/browser.js";
 import { Cluster } from "./support/cluster.js";
 
 test("tolerated failures follow a pause, also of a member that the browser cannot reach", async (t) => {
@@ -9,7 +9,6 @@ test("tolerated failures follow a pause, also of a member that the browser canno
   const [own, , hidden] = cluster.members;
   const page = await openConsole(t, own.url);
   await page.route(`${hidden.url}/**`, (route) => route.abort());
-  await see(page, ".card footer", "cannot reach 1 running member");
   await see(page, ".stat", /Tolerates1 failure/);
   hidden.process?.kill("SIGSTOP");
   await see(page, ".stat.warn", /ToleratesNo failure/);
@@ -18,52 +17,44 @@ test("tolerated failures follow a pause, also of a member that the browser canno
   await see(page, ".health", "Healthy");
 });
 
-test("row names the member's own cause, and the summary follows the working quorum", async (t) => {
+test("row names the member's cause, and the summary follows the verdict", async (t) => {
   const cluster = await Cluster.start(t, 3);
   const statuses = cluster.members.map((it) => cluster.call("maintenance/status", {}, it));
   const ids = (await Promise.all(statuses)).map(({ header }) => header.member_id);
   const page = await openConsole(t, cluster.members[2].url);
   /**
-   * Supplies the report of some members, because partitions and frozen disks need root.
-   * @param {number[]} from @param {number} failures @param {object[]} verdicts
+   * Supplies the report, because partitions and frozen disks need root.
+   * @param {number} failures @param {object[]} verdicts
    */
-  const report = async (from, failures, verdicts) => {
-    const members = ids.map((id, index) => ({ id, ...verdicts[index] }));
-    const json = { tolerated_failures: failures || undefined, summary: "the summary", members };
-    for (const index of from) {
-      await page.route(`${cluster.members[index].url}/**/members/health*`, (route) =>
-        route.fulfill({ json: { ...json, member_id: ids[index], leader: ids[0] } }),
-      );
-    }
-  };
-  const silent = { ailment: "unreachable", cause: "it is silent" };
-  // The real report of m3 would take precedence if m3 happened to lead.
-  await report([2], 1, []);
-  await report([0, 1], 0, [{}, {}, silent]);
-  await see(memberRow(page, "m3"), "td", "It is silent");
-  await report([2], -1, [silent, silent, { ailment: "no_leader", cause: "it lost its leader" }]);
+  const report = (failures, verdicts) =>
+    alter(page, "status/gather", (json) => {
+      const members = ids.map((id, index) => ({ id, ...verdicts[index] }));
+      json.health = { tolerated_failures: failures, summary: "the summary", members };
+    });
+  await report(0, [{}, {}, { ailment: "no_leader", cause: "it lost its leader" }]);
   await see(memberRow(page, "m3"), "td", "It lost its leader");
   await see(page, ".health", "1 of 3 unhealthy");
   await see(page, ".notice.warn", "The summary");
 
-  await report([0, 1, 2], 0, [{}, { cut_off_from: [ids[2]] }, {}]);
+  await report(0, [{}, { cut_off_from: [ids[2]] }, {}]);
   await see(memberRow(page, "m2"), "td", "It does not reach m3");
 
   const stalled = { ailment: "disk_stalled", cause: "its disk has completed no write for 5 s" };
-  await report([0, 1, 2], -1, [{}, stalled, stalled]);
+  await report(-1, [{}, stalled, stalled]);
   await see(page, ".health", "No quorum");
   await see(page, ".outage", "The summary");
   await see(memberRow(page, "m2"), "td", "no write for 5 s");
 });
 
-test("members of an older release are judged by their connections and their leader", async (t) => {
+test("member of an older release supplies its verdicts and its own overview", async (t) => {
   const cluster = await Cluster.start(t, 3);
   const [own, ...others] = cluster.members;
   const page = await openConsole(t, own.url);
   const missing = { status: 404, json: { code: 5, message: "Not Found" } };
-  await page.route("**/members/health*", (route) => route.fulfill(missing));
+  await page.route("**/status/gather*", (route) => route.fulfill(missing));
   await page.reload();
-  await see(page, ".stat", /ToleratesUnknown/);
+  await see(page, ".stat", /Tolerates1 failure/);
+  await see(page, ".card footer", "No data from 2 running members");
   await see(page, ".health", "Healthy");
   for (const member of others) await member.kill();
   await see(memberRow(page, "m1"), "td", "It has no leader");
@@ -77,18 +68,4 @@ test("member without a leader does not speak for a quorum that the browser canno
   // For m1 and the browser, this looks like a partition in which the others continue.
   for (const member of others) member.process?.kill("SIGSTOP");
   await see(page, ".outage", /^m1 sees no leader.*may still form a quorum/);
-});
-
-test("last report of a member that rejects the token does not hide a failure", async (t) => {
-  const cluster = await Cluster.start(t, 3);
-  const leader = await cluster.leader();
-  const [own, other] = cluster.members.filter((member) => member !== leader);
-  const page = await openConsole(t, own.url);
-  await see(page, ".health", "Healthy");
-  await page.waitForResponse(`${leader.url}/**/members/health*`);
-  const headers = { "access-control-allow-origin": "*" };
-  const json = { code: 16, message: "etcdserver: invalid auth token" };
-  await page.route(`${leader.url}/**`, (route) => route.fulfill({ status: 401, headers, json }));
-  await other.kill();
-  await see(page, ".stat.warn", /ToleratesNo failure/);
 });

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { go, logIn, openConsole, press, see, seeNo } from "./support/browser.js";
+import { alter, go, logIn, openConsole, press, see, seeNo } from "./support/browser.js";
 import { Cluster, numbered } from "./support/cluster.js";
 
 /** @param {Cluster} cluster @param {string} prefix @param {object} limits */
@@ -88,10 +88,11 @@ test("budgets from half their limit are shown with their largest holder", async 
   const cluster = await Cluster.start(t);
   const page = await openConsole(t, cluster.members[0].url);
   // Only the limits are made up, because filling half of a real budget takes much memory.
-  await page.route("**/sharing/holders*", async (route) => {
-    const { budgets } = await (await route.fetch()).json();
+  await alter(page, "status/activity", ({ members: [part] }) => {
+    if (!part.holders) return;
+    const { budgets } = part.holders;
     const real = budgets.find((/** @type {any} */ it) => it.name === "connections");
-    const json = {
+    part.holders = {
       budgets: [
         { ...real, limit: 2 * real.used },
         { ...real, name: "watchers", limit: 2 * real.used + 1 },
@@ -99,7 +100,6 @@ test("budgets from half their limit are shown with their largest holder", async 
         { name: "readers", used: 7 },
       ],
     };
-    await route.fulfill({ json });
   });
   await go(page, "load");
   const card = page.locator(".card", { hasText: "Budgets at least half used" });
@@ -110,7 +110,7 @@ test("budgets from half their limit are shown with their largest holder", async 
   await card.waitFor({ state: "detached" });
 });
 
-test("server without the service shows no quotas, rates, budgets or errors", async (t) => {
+test("server without the service shows no quotas, rates or errors", async (t) => {
   const cluster = await Cluster.start(t);
   await cluster.put("key", "x");
   await cluster.addUser("anna");
@@ -120,10 +120,9 @@ test("server without the service shows no quotas, rates, budgets or errors", asy
   for (const [route, text] of [
     ["space", "key"],
     ["users", "anna"],
-    ["load", "127.0.0.1"],
   ]) {
     await Promise.all([page.waitForResponse(/\/sharing\//), go(page, route)]);
     await see(page, "td", text);
-    assert.doesNotMatch(await page.locator(".page").innerText(), /quota|Rates|Budgets|Cannot/i);
+    assert.doesNotMatch(await page.locator(".page").innerText(), /quota|Rates|Cannot/i);
   }
 });

@@ -140,3 +140,18 @@ export async function logIn(page, user, password = "secret") {
 /** @param {Page} page @param {string} name */
 export const memberRow = (page, name) =>
   page.locator("tr", { has: page.locator(".member strong", { hasText: name }) });
+
+/**
+ * Changes the responses of a call from now on, in place of any earlier change.
+ * @param {Page} page @param {string} path @param {(json: any) => unknown} change
+ */
+export const alter = (page, path, change) =>
+  page.route(`**/${path}*`, async (route) => {
+    // The members end before the page does.
+    const json = await route
+      .fetch()
+      .then((response) => response.json())
+      .catch(() => undefined);
+    if (json) change(json);
+    await (json ? route.fulfill({ json }) : route.abort()).catch(() => {});
+  });

@@ -93,7 +93,7 @@ export class Endpoint {
           hasHistory = true;
         },
       );
-      const id = response.header?.cluster_id ?? wanted;
+      const id = (response.members?.[0]?.overview ?? response).header?.cluster_id ?? wanted;
       if (wanted && id !== wanted) this.#checkRelayed(id, hasHistory);
       this.#trustedUntil = Date.now() + TRUST_MILLISECONDS;
       return response;

@@ -1,6 +1,6 @@
-// Reads a member's verdicts on itself, the other members and the cluster.
+// Converts a member's verdicts on itself, the other members and the cluster.
 
-import { Code, hasCode, number, repeated } from "./http.js";
+import { number, repeated } from "./http.js";
 
 /** @import { Json } from "./http.js" */
 /** @typedef {ReturnType<typeof toReport>} HealthReport */
@@ -16,23 +16,9 @@ const toVerdict = (member) => ({
 });
 
 /** @param {Json} report */
-const toReport = (report) => ({
-  isOfLeader: report.member_id === report.leader,
+export const toReport = (report) => ({
   /** Negative if the member sees no working quorum. */
   toleratedFailures: number(report.tolerated_failures),
   summary: String(report.summary ?? ""),
   verdicts: repeated(report.members, toVerdict),
 });
-
-/**
- * Returns nothing for a member of an older release.
- * @param {import("./endpoints.js").Endpoint} endpoint @param {AbortSignal} [signal]
- */
-export async function healthReport(endpoint, signal) {
-  try {
-    return toReport(await endpoint.call("raftkv/members/health", {}, signal));
-  } catch (error) {
-    if (hasCode(error, Code.NOT_FOUND)) return undefined;
-    throw error;
-  }
-}

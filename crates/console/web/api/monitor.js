@@ -2,7 +2,9 @@
 
 import { fromBase64 } from "../lib/bytes.js";
 import { read } from "./endpoints.js";
-import { number, repeated } from "./http.js";
+import { toReport } from "./health.js";
+import { Code, hasCode, number, repeated } from "./http.js";
+import { toBudget } from "./sharing.js";
 
 /** @import { Endpoint } from "./endpoints.js" */
 /** @import { Json } from "./http.js" */
@@ -51,7 +53,6 @@ const toArchivedState = (state) =>
 
 /** @param {Json} coverage */
 const toCoverage = (coverage) => ({
-  memberId: String(coverage.status?.member_id),
   oldest: toArchivedState(coverage.oldest),
   newest: toArchivedState(coverage.newest),
   gaps: repeated(coverage.gaps, (gap) => ({
@@ -77,8 +78,8 @@ const toFollowStatus = (status) => ({
   obstacles: repeated(status.obstacles, String),
 });
 
-/** @param {Json} overview */
-const toOverview = (overview) => ({
+/** @param {Json} part */
+const toOverview = ({ overview, coverage, space = {} }) => ({
   clusterId: String(overview.header.cluster_id),
   memberId: String(overview.header.member_id),
   revision: number(overview.header.revision),
@@ -99,6 +100,10 @@ const toOverview = (overview) => ({
   compactRevision: number(overview.compact_revision),
   storeBytes: number(overview.store_bytes),
   quotaBytes: number(overview.quota_bytes),
+  diskQuotaBytes: number(space.disk_quota_bytes),
+  memoryBytes: number(space.memory_bytes),
+  memoryQuotaBytes: number(space.memory_quota_bytes),
+  coverage: coverage ? toCoverage(coverage) : undefined,
   residentBytes: number(overview.resident_bytes),
   memoryLimitBytes: number(overview.memory_limit_bytes),
   diskFreeBytes: number(overview.disk_free_bytes),
@@ -158,17 +163,23 @@ const toLoad = (load, seconds) => ({
   watchers: number(load.watchers),
 });
 
-/** @param {Endpoint} endpoint @param {AbortSignal} [signal] */
-export async function overview(endpoint, signal) {
-  return toOverview(await endpoint.call("raftkv/monitor/overview", {}, signal));
-}
+/** Returns the members' parts that have a field. @param {Json[]} parts @param {string} field */
+const having = (parts, field) => parts.filter((part) => part[field]);
 
 /**
- * Returns the states that the backup can restore. Only the leader knows them.
- * @param {Endpoint} endpoint @param {AbortSignal} signal
+ * Returns a member's verdicts, and the overviews that it has gathered, its own first. An older
+ * release has only its own.
+ * @param {Endpoint} endpoint @param {AbortSignal} [signal]
  */
-export async function backupCoverage(endpoint, signal) {
-  return toCoverage(await endpoint.call("raftkv/backup/coverage", {}, signal));
+export async function gather(endpoint, signal) {
+  /** @param {string} path */
+  const call = (path) => endpoint.call(`raftkv/${path}`, {}, signal);
+  const { health, members } = await call("status/gather").catch(async (error) => {
+    if (!hasCode(error, Code.NOT_FOUND)) throw error;
+    const overview = await call("monitor/overview");
+    return { health: await call("members/health"), members: [{ overview }] };
+  });
+  return { report: toReport(health), all: having(members, "overview").map(toOverview) };
 }
 
 /** Returns the state of following another cluster. @param {AbortSignal} signal */
@@ -181,24 +192,27 @@ export async function memberStatuses(signal) {
   return repeated((await read("raftkv/members/status", {}, signal)).members, toMemberStatus);
 }
 
-/**
- * Returns a member's last log lines and slow requests.
- * @param {Endpoint} endpoint @param {AbortSignal} signal
- */
-export async function events(endpoint, signal) {
-  const response = await endpoint.call("raftkv/monitor/events", {}, signal);
-  const slowRequests = repeated(response.slow_requests, toSlowRequest);
-  return { events: repeated(response.events, toEvent), slowRequests };
+/** Returns each member's last log lines and slow requests. @param {AbortSignal} signal */
+export async function events(signal) {
+  const { members } = await read("raftkv/status/activity", {}, signal);
+  return having(members, "events").map(({ id, events }) => ({
+    id: String(id),
+    events: repeated(events.events, toEvent),
+    slowRequests: repeated(events.slow_requests, toSlowRequest),
+  }));
 }
 
 /**
- * Counts a member's requests for two seconds.
- * @param {Endpoint} endpoint @param {number} depth @param {AbortSignal} signal
+ * Counts each member's requests for two seconds, and reads its budgets.
+ * @param {number} depth @param {AbortSignal} signal
  */
-export async function top(endpoint, depth, signal) {
-  const response = await endpoint.call("raftkv/monitor/top", { milliseconds: 2000, depth }, signal);
-  /** @param {Json[]} rows */
-  const rates = (rows) => repeated(rows, (row) => toLoad(row, number(response.microseconds) / 1e6));
-  const { clients, users, prefixes } = response;
-  return { clients: rates(clients), users: rates(users), prefixes: rates(prefixes) };
+export async function top(depth, signal) {
+  const { members } = await read("raftkv/status/activity", { depth }, signal);
+  return having(members, "top").map(({ id, top, holders }) => {
+    const [clients, users, prefixes] = [top.clients, top.users, top.prefixes].map((rows) =>
+      repeated(rows, (row) => toLoad(row, number(top.microseconds) / 1e6)),
+    );
+    const budgets = repeated(holders?.budgets, (budget) => toBudget(budget, id));
+    return { clients, users, prefixes, budgets };
+  });
 }

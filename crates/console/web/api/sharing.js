@@ -26,7 +26,7 @@ const toRates = (rates) => ({
 });
 
 /** A queue has the limit 0. @param {Json} budget @param {string} memberId */
-const toBudget = (budget, memberId) => ({
+export const toBudget = (budget, memberId) => ({
   memberId,
   name: String(budget.name),
   used: number(budget.used),
@@ -55,13 +55,4 @@ export async function quotas(signal) {
 export async function ratesByUser(signal) {
   const response = await read("raftkv/sharing/rates/list", {}, signal).catch(ignoreMissingService);
   return new Map(repeated(response?.rates, toRates).map((rates) => [rates.user, rates]));
-}
-
-/**
- * Returns the budgets that a member has in use.
- * @param {import("./endpoints.js").Endpoint} endpoint @param {AbortSignal} signal
- */
-export async function budgets(endpoint, signal) {
-  const response = await endpoint.call("raftkv/sharing/holders", {}, signal);
-  return repeated(response.budgets, (budget) => toBudget(budget, endpoint.memberId));
 }

@@ -1,35 +1,23 @@
-// Chooses among the members' verdicts, and sums them up.
+// Sums up the verdicts of the member in use.
 
 import { identity, LOST_ADVICE } from "../api/identity.js";
-import { bestReport, current, healthReports, memberName, members, reachable } from "./state.js";
+import { current, gathered, isOnline, memberName, members, ofLeader } from "./state.js";
 
 /**
  * Returns the reason why a member is unhealthy; empty if it is healthy.
  * @param {import("./state.js").Member} member
  */
-export function causeOf({ id, overview, verdict }) {
-  const own = overview && healthReports.get(id)?.verdicts.find((it) => it.id === id);
-  // A member may not have noticed yet that a working quorum no longer hears from it.
-  const isOverruled = !own?.ailment && verdict?.ailment && (tolerance()?.failures ?? -1) >= 0;
-  const chosen = isOverruled ? verdict : (own ?? verdict);
-  if (chosen?.ailment) return chosen.cause || chosen.ailment.replaceAll("_", " ");
-  if (!own && overview && !overview.leader) return "it has no leader";
-  const peers = chosen?.cutOffFrom.map(memberName).join(", ");
+export function causeOf({ verdict }) {
+  if (verdict?.ailment) return verdict.cause || verdict.ailment.replaceAll("_", " ");
+  const peers = verdict?.cutOffFrom.map(memberName).join(", ");
   return peers ? `it does not reach ${peers}` : "";
 }
 
 /** Returns the failures that the cluster tolerates now, and with all voters healthy. */
 export function tolerance() {
-  const report = bestReport();
+  const { toleratedFailures: failures, summary } = gathered.report;
   const voters = current().members.filter((member) => member.isVoter).length;
-  return (
-    report && {
-      failures: report.toleratedFailures,
-      failuresMax: (voters - 1) >> 1,
-      voters,
-      summary: report.summary,
-    }
-  );
+  return { failures, failuresMax: (voters - 1) >> 1, voters, summary };
 }
 
 /**
@@ -38,7 +26,7 @@ export function tolerance() {
  */
 export function health() {
   if (identity.isLost) return { tone: "bad", label: "Another cluster", advice: LOST_ADVICE };
-  if (reachable().length === 0) {
+  if (!isOnline()) {
     const advice = "No member responds to this browser. The data shown is stale. Retrying…";
     return { tone: "bad", label: "Disconnected", advice };
   }
@@ -46,7 +34,7 @@ export function health() {
   if (!all.some((member) => member.isLeader)) {
     return { tone: "bad", label: "No leader", advice: leaderlessAdvice(all) };
   }
-  const { failures = 0, failuresMax = 0, summary = "" } = tolerance() ?? {};
+  const { failures, failuresMax, summary } = tolerance();
   if (failures < 0) return { tone: "bad", label: "No quorum", advice: summary };
   const [alarm] = current().alarms;
   if (alarm) return { tone: "bad", label: `Alarm ${alarm.type}` };
@@ -54,8 +42,7 @@ export function health() {
   const state = ailing.some((member) => member.isUp) ? "unhealthy" : "down";
   if (ailing.length) return { tone: "warn", label: `${ailing.length} of ${all.length} ${state}` };
   if (failures < failuresMax) return { tone: "warn", label: "Degraded" };
-  if (all.some(({ isLeader, overview }) => isLeader && overview?.backup.state === "FAILING"))
-    return { tone: "warn", label: "Backup fails" };
+  if (ofLeader()?.backup.state === "FAILING") return { tone: "warn", label: "Backup fails" };
   return { tone: "good", label: "Healthy" };
 }
 
@@ -65,11 +52,11 @@ export function health() {
  */
 function leaderlessAdvice(all) {
   const voters = all.filter((member) => member.isVoter);
-  const unreached = voters.filter((member) => !member.overview);
+  const unreached = voters.filter((member) => !member.isUp);
   if (2 * unreached.length <= voters.length)
     return "The cluster has no leader. Reads and writes wait until a majority elects one.";
   return (
-    `${memberName(current().memberId)} sees no leader. This browser does not reach ` +
+    `${memberName(current().memberId)} sees no leader, and does not reach ` +
     `${unreached.map(({ name }) => name).join(", ")}, which may still form a quorum. Check them ` +
     "before you recover the cluster."
   );

@@ -1,7 +1,7 @@
 // Recent events and slow requests: those that members logged, and changes that this tab observed.
 
 import { events } from "../api/monitor.js";
-import { members, onClusterChange, reachable } from "./state.js";
+import { isOnline, members, onClusterChange } from "./state.js";
 
 /** @import { LogEvent, SlowRequest } from "../api/monitor.js" */
 
@@ -20,7 +20,7 @@ const observed = [];
 export function observeMembers() {
   let before = members();
   onClusterChange(() => {
-    if (reachable().length === 0) return;
+    if (!isOnline()) return;
     const now = members();
     for (const { id, isUp, isLeader } of now) {
       const old = before.find((member) => member.id === id);
@@ -39,16 +39,9 @@ function note(memberId, level, message) {
   observed.splice(OBSERVED_MAX);
 }
 
-/**
- * Fetches the logs of all reachable members; throws only if all fail.
- * @param {AbortSignal} signal
- */
+/** Fetches the logs of all members. @param {AbortSignal} signal */
 export async function refreshJournal(signal) {
-  const calls = reachable().map(async (endpoint) => {
-    logged.set(endpoint.memberId, await events(endpoint, signal));
-  });
-  await Promise.allSettled(calls);
-  if (calls.length) await Promise.any(calls).catch(({ errors }) => Promise.reject(errors[0]));
+  for (const log of await events(signal)) logged.set(log.id, log);
 }
 
 export const recentEvents = () => newestFirst([...observed, ...ofAllMembers((log) => log.events)]);

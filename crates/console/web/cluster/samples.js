@@ -2,13 +2,13 @@
 
 import { sum } from "../lib/lists.js";
 import { poll } from "../lib/poll.js";
-import { overviews, reachable } from "./state.js";
+import { members, overviews } from "./state.js";
 
 /** @import { Durations, Overview } from "../api/monitor.js" */
 /** @typedef {ReturnType<typeof toInterval>} Interval */
 /**
- * The members' counters since the previous sample, by id.
- * @typedef {{ time: number, members: Map<string, Interval> }} Sample
+ * The members' counters since the previous sample, by id. A partial one lacks a running member.
+ * @typedef {{ time: number, isPartial: boolean, members: Map<string, Interval> }} Sample
  */
 
 export const SAMPLES_MAX = 300;
@@ -20,20 +20,22 @@ export function startSampling() {
   /** @type {Map<string, Overview>} */
   let previous = new Map();
   poll(undefined, 1000, () => {
-    const members = new Map();
-    for (const { memberId } of reachable()) {
-      const [old, now] = [previous.get(memberId), overviews.get(memberId)];
+    const intervals = new Map();
+    const running = members().filter((member) => member.isUp);
+    for (const { id, overview: now } of running) {
+      const old = previous.get(id);
       // A restart resets the counters.
       if (
         now &&
         old?.startSecond === now.startSecond &&
         old.nowMilliseconds < now.nowMilliseconds
       ) {
-        members.set(memberId, toInterval(old, now));
+        intervals.set(id, toInterval(old, now));
       }
     }
     previous = new Map(overviews);
-    if (members.size) samples.push({ time: Date.now(), members });
+    const isPartial = intervals.size < running.length;
+    if (intervals.size) samples.push({ time: Date.now(), isPartial, members: intervals });
     if (samples.length > SAMPLES_MAX) samples.shift();
   });
 }

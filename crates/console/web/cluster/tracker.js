@@ -1,47 +1,49 @@
-// Polls each member for its overview, and discovers the members' endpoints.
+// Polls one member for the state of all, and moves to another if it fails or has no leader.
 
 import { credentials, storeCredentials } from "../api/credentials.js";
 import { Endpoint, endpoints, preferred } from "../api/endpoints.js";
-import { healthReport } from "../api/health.js";
 import { Code, hasCode, needsLogin } from "../api/http.js";
 import { identity } from "../api/identity.js";
-import { overview } from "../api/monitor.js";
+import { gather } from "../api/monitor.js";
 import { poll } from "../lib/poll.js";
-import { current, healthReports, notifyClusterChange, overviews } from "./state.js";
+import { current, notifyClusterChange, recordGathered } from "./state.js";
 
 /** Short enough to show the death of a member within a second. */
 const INTERVAL_MILLISECONDS = 300;
 const TIMEOUT_MILLISECONDS = 2500;
-/** The pause for an origin that has never responded, as behind a port forward. */
-const UNSEEN_INTERVAL_MILLISECONDS = 10_000;
 
-/** Fetches the overview of the member that served the page; throws if that fails. */
+/** Fetches the state from the member that served the page; throws if that fails. */
 export async function contactOwnMember() {
   const [own] = endpoints;
   // The first call discards a stored token that another cluster has issued.
-  const first = await overview(own).catch((error) =>
-    hasCode(error, Code.OTHER_CLUSTER) ? overview(own) : Promise.reject(error),
+  const first = await gather(own).catch((error) =>
+    hasCode(error, Code.OTHER_CLUSTER) ? gather(own) : Promise.reject(error),
   );
-  identity.clusterId = first.clusterId;
+  identity.clusterId = first.all[0].clusterId;
   const { user, token, history } = credentials;
-  if (token) storeCredentials(user, token, first.clusterId, history);
-  await record(own, first);
+  if (token) storeCredentials(user, token, identity.clusterId, history);
+  record(own, first);
 }
 
-/** Starts polling all members that the page's policy lets it contact. */
+/** Starts polling. */
 export async function trackCluster() {
-  poll(undefined, INTERVAL_MILLISECONDS, () => refresh(endpoints[0]));
-  for (const origin of await allowedOrigins()) {
-    const endpoint = new Endpoint(origin);
-    endpoints.push(endpoint);
-    let retryAt = 0;
-    poll(undefined, INTERVAL_MILLISECONDS, async () => {
-      if (!isNeeded(endpoint) || performance.now() < retryAt) return;
-      await refresh(endpoint);
-      const isUnreachable = !endpoint.memberId && advertiser(endpoint)?.isConnected;
-      if (isUnreachable) retryAt = performance.now() + UNSEEN_INTERVAL_MILLISECONDS;
-    });
-  }
+  const [own] = endpoints;
+  poll(undefined, INTERVAL_MILLISECONDS, async () => {
+    const [used] = preferred();
+    const others = endpoints.filter((it) => it !== own && it !== used);
+    for (const other of others) other.isUp = false;
+    if (!(await refresh(used))) {
+      const calls = others
+        .filter(advertiser)
+        .map(async (it) => (await refresh(it)) || Promise.reject());
+      await Promise.any(calls).catch(() => {});
+      // Calls that wait at the failed member can move now.
+      if (!used.isUp) used.markDown();
+    }
+    notifyClusterChange();
+  });
+  poll(undefined, INTERVAL_MILLISECONDS, () => own === preferred()[0] || refresh(own));
+  for (const origin of await allowedOrigins()) endpoints.push(new Endpoint(origin));
 }
 
 /** Returns the other origins in `connect-src`, except plain ones that an HTTPS page may not use. */
@@ -62,40 +64,23 @@ function advertiser(endpoint) {
   return current().members.find((peer) => peer.clientUrls.map(originOf).includes(endpoint.url));
 }
 
-/**
- * Tells whether the endpoint leads to a member that no other endpoint reaches.
- * @param {Endpoint} endpoint
- */
-function isNeeded(endpoint) {
-  const id = advertiser(endpoint)?.id;
-  return endpoint.isUp || (id && !endpoints.some((other) => other.isUp && other.memberId === id));
-}
-
-/** @param {Endpoint} endpoint */
+/** Returns whether the member responds, and has a leader. @param {Endpoint} endpoint */
 async function refresh(endpoint) {
   const signal = AbortSignal.timeout(TIMEOUT_MILLISECONDS);
   try {
     // Behind a port forward, an advertised URL such as `localhost:2379` may lead to any server.
     if (!endpoint.memberId && credentials.token) await endpoint.verify(signal);
-    await record(endpoint, await overview(endpoint, signal), signal);
+    record(endpoint, await gather(endpoint, signal));
   } catch (error) {
-    // Only the preferred member opens the login. The last report of another one would go stale.
+    // Only the preferred member opens the login.
     if (!needsLogin(error) || endpoint !== preferred()[0]) endpoint.markDown();
   }
-  notifyClusterChange();
+  return endpoint.isUp && endpoint.hasLeader;
 }
 
-/**
- * Stores an overview together with the member's health, so that no member is shown unjudged.
- * @param {Endpoint} endpoint @param {import("../api/monitor.js").Overview} fresh
- * @param {AbortSignal} [signal]
- */
-async function record(endpoint, fresh, signal) {
-  healthReports.set(fresh.memberId, await healthReport(endpoint, signal));
-  overviews.set(fresh.memberId, fresh);
-  Object.assign(endpoint, {
-    memberId: fresh.memberId,
-    isUp: true,
-    hasLeader: Boolean(fresh.leader),
-  });
+/** @param {Endpoint} endpoint @param {Awaited<ReturnType<typeof gather>>} fresh */
+function record(endpoint, fresh) {
+  const [{ memberId, leader }] = fresh.all;
+  Object.assign(endpoint, { memberId, isUp: true, hasLeader: Boolean(leader) });
+  if (endpoint === preferred()[0]) recordGathered(fresh);
 }

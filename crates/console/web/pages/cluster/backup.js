@@ -1,7 +1,6 @@
 // The state of continuous backup at each member, and the states that it can restore.
 
-import { backupCoverage } from "../../api/monitor.js";
-import { current, members, reachable } from "../../cluster/state.js";
+import { current, members, ofLeader } from "../../cluster/state.js";
 import { h, update } from "../../lib/dom.js";
 import { dateTime, integer, span } from "../../lib/format.js";
 import { poll } from "../../lib/poll.js";
@@ -13,16 +12,11 @@ import { card, facts, muted, Pager, problem, stat } from "../../ui/widgets.js";
 const BACKUP_WARNING_MILLISECONDS = 60_000;
 
 export function backupStat() {
-  const { backup, leader, memberId } = current();
+  const backup = ofLeader()?.backup;
+  if (!isConfigured() || backup?.state === "OFF") return stat("Backup", "Off", "set --backup-url");
+  if (!backup || backup.state === "STANDBY")
+    return stat("Backup", "Unknown", "only the leader reports it");
   const { state, lagMilliseconds, archivedRevision } = backup;
-  if (!isConfigured() || (state === "OFF" && leader === memberId))
-    return stat("Backup", "Off", "set --backup-url");
-  if (state === "STANDBY" || leader !== memberId) {
-    const reason = unreachedLeader()
-      ? "browser cannot reach the leader"
-      : "only the leader reports it";
-    return stat("Backup", "Unknown", reason);
-  }
   if (state === "STARTING")
     return stat("Backup", "Starting", "new writes are not safe yet", "warn");
   const age = lagMilliseconds < 1000 ? "Up to date" : `${span(lagMilliseconds / 1000)} old`;
@@ -37,22 +31,7 @@ export function backupStat() {
   return stat("Backup", age, `to revision ${integer(archivedRevision)}`, tone);
 }
 
-/** Returns the leader if it works, but does not respond to this browser. */
-const unreachedLeader = () => members().find((member) => member.isLeader && !member.overview);
-
-/** Explains why the page has no report from the leader. */
-function unknownReason() {
-  const leader = unreachedLeader();
-  if (!leader)
-    return "Only the leader knows the restorable times, and this browser reaches no leader.";
-  return (
-    `Only the leader, ${leader.name}, knows whether the backup works, and this browser does not ` +
-    "reach it, as with client certificates or a proxy. The cluster's health on this page " +
-    `therefore excludes the backup. Open the console of ${leader.name}, or run raft-kv backup status.`
-  );
-}
-
-/** Tells whether any member that this browser reaches has `--backup-url`. */
+/** Tells whether any member that responds has `--backup-url`. */
 const isConfigured = () =>
   [current(), ...members().map((member) => member.overview)].some(
     (it) => it && it.backup.state !== "OFF",
@@ -60,7 +39,7 @@ const isConfigured = () =>
 
 export function backupProblems() {
   if (!isConfigured()) return [];
-  const { gapAfter, gapBefore } = current().backup;
+  const { gapAfter, gapBefore } = (ofLeader() ?? current()).backup;
   const range = gapAfter ? `between ${integer(gapAfter)} and` : "before";
   const gap = `Revisions ${range} ${integer(gapBefore)} cannot be restored.`;
   return [
@@ -86,9 +65,8 @@ function memberProblem({ name, isLeader, overview }) {
 /** Returns an element that follows the leader's view of the archive. @param {AbortSignal} signal */
 export function backupCard(signal) {
   const element = h("div", { hidden: true });
-  /** @type {Coverage | string} */
-  let coverage = "";
   const render = () => {
+    const coverage = leaderCoverage();
     const content =
       typeof coverage === "string"
         ? card("Backup", [], h("footer", "", nameText(coverage)))
@@ -97,24 +75,17 @@ export function backupCard(signal) {
     element.hidden = !isConfigured();
   };
   const pager = new Pager(3, render);
-  poll(signal, 1000, async () => {
-    coverage = await loadCoverage(signal);
-    render();
-  });
+  poll(signal, 1000, render);
   return element;
 }
 
-/** Returns the leader's coverage, or the reason why it is unknown. @param {AbortSignal} signal */
-async function loadCoverage(signal) {
-  const { leader, backup } = current();
-  const endpoint = reachable().find((it) => it.memberId === leader);
-  if (!endpoint) return unknownReason();
-  if (backup.state === "OFF") return "The leader has no --backup-url.";
-  return backupCoverage(endpoint, signal).then(
-    // Behind a load balancer, another member may respond.
-    (coverage) => (coverage.memberId === leader ? coverage : unknownReason()),
-    (error) =>
-      `Cannot read the restorable times: ${error.message}. The leader may run an older release.`,
+/** Returns the leader's coverage, or the reason why it is unknown. */
+function leaderCoverage() {
+  const leader = ofLeader();
+  if (leader?.backup.state === "OFF") return "The leader has no --backup-url.";
+  return (
+    leader?.coverage ??
+    "There is no leader, or it supplies no data, as with an older release. Run raft-kv backup status."
   );
 }
 

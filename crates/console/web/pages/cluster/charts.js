@@ -29,7 +29,7 @@ export const createCharts = () => [
   chart("Store size", () => ({
     format: size,
     isBytes: true,
-    limit: limit("Quota", current().quotaBytes),
+    limit: limit("Disk quota", current().diskQuotaBytes),
     series: [
       ofCluster("Keys and history", "color-0", (all) =>
         Math.max(...all.map((it) => it.storeBytes)),
@@ -58,11 +58,15 @@ function chart(title, data) {
 const limit = (name, value) => (value ? { name, value } : undefined);
 
 /**
+ * Returns a series of totals, with a gap at each partial sample.
  * @param {string} name @param {string} color
  * @param {(all: Interval[]) => number | undefined} measure @returns {Series}
  */
 function ofCluster(name, color, measure) {
-  return { name, color, values: samples.map((sample) => measure([...sample.members.values()])) };
+  const values = samples.map((it) =>
+    it.isPartial ? undefined : measure([...it.members.values()]),
+  );
+  return { name, color, values };
 }
 
 /** @param {string} name @param {string} color @param {number} share */

@@ -1,7 +1,7 @@
 // The table of members.
 
 import { causeOf } from "../../cluster/health.js";
-import { members, reachable } from "../../cluster/state.js";
+import { isOnline, members, unreported } from "../../cluster/state.js";
 import { h } from "../../lib/dom.js";
 import { capitalize, hexId, plural, size, span } from "../../lib/format.js";
 import { nameText } from "../../ui/text.js";
@@ -46,10 +46,10 @@ export function membersTable() {
     ["Memory", own((it) => (it.residentBytes ? size(it.residentBytes) : "–")), "number optional"],
     ["Disk free", own((it) => size(it.diskFreeBytes)), "number optional"],
   ]);
-  const unreached = all.filter((member) => member.isUp && !member.overview).length;
+  const unreached = unreported().length;
   const hint =
-    `This browser cannot reach ${plural(unreached, "running member")}, so charts, events and ` +
-    "load cover only the others. If a member has just joined, reload the page.";
+    `No data from ${plural(unreached, "running member")}, as with an older release. Totals ` +
+    "have gaps, and events and load cover only the others.";
   const up = `${all.filter((member) => member.isUp).length} of ${all.length} up`;
   return card("Members", muted(up), rows, unreached > 0 && h("footer", "", hint));
 }
@@ -66,7 +66,7 @@ function nameCell(member) {
 /** @param {Member} member */
 function roleBadge({ id, isUp, isLeader, isVoter }) {
   const state = statuses.get(id)?.state ?? (isVoter ? "VOTER" : "LEARNER");
-  if (reachable().length === 0) return badge("", "Unknown");
+  if (!isOnline()) return badge("", "Unknown");
   if (!isUp) return badge("bad", "Down");
   if (isLeader) return badge("accent", "Leader");
   return state === "VOTER" ? badge("", "Follower") : badge("warn", capitalize(state.toLowerCase()));

@@ -1,7 +1,7 @@
 // The figures at the top of the cluster's page, and the problems that need an operator.
 
 import { tolerance } from "../../cluster/health.js";
-import { current, memberName, members } from "../../cluster/state.js";
+import { current, memberName, members, unreported } from "../../cluster/state.js";
 import { h } from "../../lib/dom.js";
 import { dateTime, hexId, integer, percent, plural, size, span } from "../../lib/format.js";
 import { sum } from "../../lib/lists.js";
@@ -28,7 +28,11 @@ export function summary() {
     toleranceStat(),
     stat("Keys", integer(keys), `at revision ${integer(revision)}`),
     storeStat(),
-    stat("Watchers", integer(allWatchers), plural(leases, "lease")),
+    stat(
+      "Watchers",
+      integer(allWatchers) + (unreported().length ? " or more" : ""),
+      plural(leases, "lease"),
+    ),
     backupStat(),
     certificateStat(),
   );
@@ -38,16 +42,14 @@ export function problems() {
   const alarms = current().alarms.map(({ type, memberId, advice }) =>
     problem("bad", `${type} at ${memberName(memberId)}.`, advice),
   );
-  const { failures = 0, failuresMax = 0, summary = "" } = tolerance() ?? {};
+  const { failures, failuresMax, summary } = tolerance();
   // Every page reports a lost quorum.
   const isDegraded = failures >= 0 && failures < failuresMax;
   return [isDegraded && problem("warn", "Degraded.", summary), alarms, backupProblems()];
 }
 
 function toleranceStat() {
-  const known = tolerance();
-  if (!known) return stat("Tolerates", "Unknown", "not reported");
-  const { failures, failuresMax, voters } = known;
+  const { failures, failuresMax, voters } = tolerance();
   if (failures < 0) return stat("Tolerates", "No failure", "no working quorum", "bad");
   const value = failures ? plural(failures, "failure") : "No failure";
   return stat(
@@ -59,11 +61,21 @@ function toleranceStat() {
 }
 
 function storeStat() {
-  const { storeBytes, quotaBytes } = current();
-  if (!quotaBytes) return stat("Store size", size(storeBytes), "no quota");
-  const share = storeBytes / quotaBytes;
+  const { storeBytes, diskQuotaBytes, memoryBytes, memoryQuotaBytes } = current();
+  const quotas = [
+    { name: "Disk", share: storeBytes / diskQuotaBytes, bytes: diskQuotaBytes },
+    { name: "Memory", share: memoryBytes / memoryQuotaBytes, bytes: memoryQuotaBytes },
+  ].filter((it) => it.bytes);
+  const share = Math.max(0, ...quotas.map((it) => it.share));
   const tone = share >= 1 ? "bad" : share >= QUOTA_WARNING_SHARE ? "warn" : "";
-  const detail = [`${percent(share)} of ${size(quotaBytes)}`, meter([tone || "accent", share])];
+  const lines = quotas.map((it) =>
+    h(
+      "div",
+      { title: `${it.name} quota` },
+      `${it.name}: ${percent(it.share)} of ${size(it.bytes)}`,
+    ),
+  );
+  const detail = [lines, meter([tone || "accent", share])];
   return stat("Store size", size(storeBytes), detail, tone);
 }
 

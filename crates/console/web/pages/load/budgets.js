@@ -1,7 +1,6 @@
 // The members' memory budgets that are at least half used, each with its largest holder.
 
-import { budgets } from "../../api/sharing.js";
-import { memberName, reachable } from "../../cluster/state.js";
+import { memberName } from "../../cluster/state.js";
 import { percent, size } from "../../lib/format.js";
 import { keyText, nameText } from "../../ui/text.js";
 import { card, meter, muted, table } from "../../ui/widgets.js";
@@ -11,13 +10,9 @@ import { card, meter, muted, table } from "../../ui/widgets.js";
 /** @param {Budget} budget */
 const share = ({ used, limit }) => (limit ? used / limit : 0);
 
-/**
- * Returns those budgets, fullest first. Skips a member that fails, as one of an older release does.
- * @param {AbortSignal} signal
- */
-export async function busyBudgets(signal) {
-  const lists = await Promise.all(reachable().map((it) => budgets(it, signal).catch(() => [])));
-  const busy = lists.flat().filter((budget) => share(budget) >= 0.5);
+/** Returns those budgets, fullest first. @param {Budget[]} all */
+export function busyBudgets(all) {
+  const busy = all.filter((budget) => share(budget) >= 0.5);
   return busy.sort((a, b) => share(b) - share(a));
 }
 

@@ -3,7 +3,7 @@
 import { top } from "../../api/monitor.js";
 import { access } from "../../cluster/access.js";
 import { refreshJournal } from "../../cluster/journal.js";
-import { members, reachable } from "../../cluster/state.js";
+import { members } from "../../cluster/state.js";
 import { h, update } from "../../lib/dom.js";
 import { poll } from "../../lib/poll.js";
 import { linkWith, navigate, numberParam } from "../../ui/router.js";
@@ -30,10 +30,8 @@ export function loadPage(root, signal) {
       emptyState("lock", "Only administrators see the load", hint),
     );
   }
-  /** @type {Awaited<ReturnType<typeof top>>[] | undefined} */
+  /** @type {Awaited<ReturnType<typeof top>> | undefined} */
   let counts;
-  /** @type {import("../../api/sharing.js").Budget[]} */
-  let busy = [];
   /** @type {unknown} */
   let error;
   let isPaused = false;
@@ -49,6 +47,7 @@ export function loadPage(root, signal) {
       scope,
       button(isPaused ? "Resume" : "Pause", "", togglePause),
     );
+    const busy = busyBudgets(counts?.flatMap((it) => it.budgets) ?? []);
     const lists = counts ? topCards(counts, depthChooser()) : loadingState("Counting requests…");
     update(
       root,
@@ -62,21 +61,13 @@ export function loadPage(root, signal) {
   poll(signal, 200, async () => {
     if (isPaused) return;
     refreshJournal(signal).then(render, () => {});
-    const results = await Promise.allSettled(
-      reachable().map((endpoint) => top(endpoint, depth(), signal)),
-    );
-    const fresh = results.flatMap((result) => (result.status === "fulfilled" ? result.value : []));
-    error = fresh.length
-      ? undefined
-      : results.find((result) => result.status === "rejected")?.reason;
-    if (fresh.length && !isPaused) counts = fresh;
-    render();
-  });
-  poll(signal, 2000, async () => {
-    if (isPaused) return;
-    const fresh = await busyBudgets(signal);
-    if (isPaused || signal.aborted) return;
-    busy = fresh;
+    try {
+      const fresh = await top(depth(), signal);
+      if (!isPaused) counts = fresh;
+      error = undefined;
+    } catch (failure) {
+      error = failure;
+    }
     render();
   });
   return render;

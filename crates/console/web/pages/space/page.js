@@ -72,7 +72,7 @@ export function spacePage(root, signal) {
 /** @param {Bytes} prefix @param {Size[]} sizes @param {Node} quotas */
 function report(prefix, sizes, quotas) {
   const [live, past] = [sum(sizes, (it) => it.liveBytes), sum(sizes, (it) => it.historyBytes)];
-  const { storeBytes, quotaBytes } = current();
+  const { storeBytes } = current();
   /** @param {Size} entry */
   const describe = ({ name, isFolder }) => ({
     href: name ? (isFolder ? spaceLink(name) : keyLink(name)) : undefined,
@@ -110,11 +110,7 @@ function report(prefix, sizes, quotas) {
       ),
       stat("Live", size(live), "keys and current values"),
       stat("History", size(past), "a compaction frees it"),
-      stat(
-        "Whole store",
-        size(storeBytes),
-        quotaBytes ? `with its index, of ${size(quotaBytes)}` : "with its index",
-      ),
+      stat("Whole store", size(storeBytes), "with its index"),
     ),
     quotas,
     h(
