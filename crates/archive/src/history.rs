@@ -128,6 +128,18 @@ impl Archive {
         Ok(names)
     }
 
+    /// Lists the archive, and writes and removes an empty object outside of all histories.
+    ///
+    /// # Errors
+    /// When listing or writing fails. An operator may have forbidden removals.
+    pub async fn check_access(&self) -> io::Result<()> {
+        self.histories().await?;
+        let (store, path) = (self.store(), Path::from("write-check"));
+        request(TIMEOUT, store.put(&path, Bytes::new().into())).await?;
+        let _ = request(TIMEOUT, store.delete(&path)).await;
+        Ok(())
+    }
+
     /// Returns the history with this name, which need not exist.
     pub fn history(&self, name: &str) -> History {
         History { archive: self.clone(), name: name.to_owned() }
