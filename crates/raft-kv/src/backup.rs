@@ -129,7 +129,8 @@ async fn restore(options: &Restore) -> Result<(), String> {
     Ok(())
 }
 
-fn block_on(command: impl Future<Output = Result<(), String>>) -> Result<(), String> {
+/// Runs a command in a runtime of its own.
+pub fn block_on(command: impl Future<Output = Result<(), String>>) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start the async runtime: {error}"))?;
     let done = tasks::block_on(&runtime, command);
@@ -138,6 +139,7 @@ fn block_on(command: impl Future<Output = Result<(), String>>) -> Result<(), Str
     done
 }
 
-fn print(text: String) -> Result<(), String> {
+/// Writes a result to standard output.
+pub fn print(text: String) -> Result<(), String> {
     cli::print(text).map_err(|error| format!("cannot write to standard output: {error}"))
 }

@@ -9,8 +9,9 @@ use std::process::ExitCode;
 
 use clap::Args;
 
+pub use authority::{Authority, Pair};
 pub use directory::Directory;
-pub use subject::Subject;
+pub use subject::{MEMBER_CN, Subject, checked_name, host};
 
 /// The default validity of member and client certificates.
 pub const DAYS: u16 = 730;

@@ -18,6 +18,7 @@ mod recover;
 mod reference;
 mod restore;
 mod scratch;
+mod setup;
 mod snapshots;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -53,6 +54,9 @@ enum Command {
     },
     /// Start a local cluster with an interactive prompt
     Playground(playground::Options),
+    /// Set up a production cluster with TLS, users and backup
+    #[command(subcommand)]
+    Setup(setup::Command),
     /// Create a CA, and TLS certificates for members and clients
     Cert(cert::Options),
     /// Check the whole cluster from any endpoint; exits with 1 if something needs an operator
@@ -171,6 +175,7 @@ impl Program {
         match command {
             Command::Server { flags } => server::run(ServerName::RaftKv, flags, COMMIT),
             Command::Playground(options) => playground::run(&options),
+            Command::Setup(command) => setup::run(command, &global),
             Command::Cert(options) => cert::run(options, &global),
             Command::Status => cli::status(&global),
             Command::Inspect(options) => inspect::run(&options, global.write_out()),

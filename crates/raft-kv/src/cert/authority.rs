@@ -24,6 +24,19 @@ pub struct Pair {
     pub key: String,
 }
 
+impl Pair {
+    /// Returns whether the certificate can be parsed, and is valid this many days from now.
+    pub fn is_valid_in(&self, days: i64) -> bool {
+        let Ok(der) = CertificateDer::from_pem_slice(self.certificate.as_bytes()) else {
+            return false;
+        };
+        let Ok((_, parsed)) = parse_x509_certificate(&der) else { return false };
+        let (validity, time) =
+            (parsed.validity(), OffsetDateTime::now_utc() + Duration::days(days));
+        (validity.not_before.to_datetime()..validity.not_after.to_datetime()).contains(&time)
+    }
+}
+
 /// A CA that can sign.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,

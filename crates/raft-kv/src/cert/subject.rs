@@ -56,7 +56,7 @@ impl Subject {
 }
 
 /// Accepts a name that can be part of a file name.
-fn checked_name(name: &str) -> Result<String, String> {
+pub fn checked_name(name: &str) -> Result<String, String> {
     let is_allowed = |c: char| c.is_alphanumeric() || "-_.@:".contains(c);
     if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.chars().all(is_allowed) {
         return Err(format!(
@@ -67,7 +67,7 @@ fn checked_name(name: &str) -> Result<String, String> {
 }
 
 /// Normalizes an IP address or a DNS name, which may begin with a wildcard.
-fn host(text: &str) -> Result<String, String> {
+pub fn host(text: &str) -> Result<String, String> {
     let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
     match bare.parse::<IpAddr>() {
         Ok(address) if address.is_unspecified() => {

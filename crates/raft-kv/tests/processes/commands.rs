@@ -9,5 +9,6 @@ mod failover;
 mod locks;
 mod mirror;
 mod playground;
+mod setup;
 mod tutorial;
 mod usage;

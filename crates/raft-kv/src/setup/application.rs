@@ -1,0 +1,108 @@
+//! The command `setup app`.
+
+use std::time::Duration;
+
+use raft_kv_client::{Client, Error, Permission, PermissionType, prefix_range};
+
+use super::bundle;
+use super::cluster_directory::{ClusterDirectory, Renewal, folder_of};
+
+/// Long enough for the first election of a cluster that has just been installed.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The arguments of `setup app`.
+#[derive(Debug, clap::Args)]
+pub struct Options {
+    /// Name of the application's user and role
+    name: String,
+    /// Prefix of the keys that it may read and write [default: /NAME/]
+    #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    prefix: Option<String>,
+    /// Add the prefix to an existing user or role, which keeps its other rights
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    directory: ClusterDirectory,
+}
+
+/// The roles of a user and the permissions of the role of the same name, if they exist.
+struct Rights {
+    roles: Option<Vec<String>>,
+    permissions: Option<Vec<Permission>>,
+}
+
+/// Creates the user, and only then writes its certificate. Returns a report.
+pub fn run(options: &Options) -> Result<String, String> {
+    let Options { name, directory, .. } = options;
+    if name == "root" {
+        return Err("root is the administrator; choose another name".to_owned());
+    }
+    let prefix = options.prefix.clone().unwrap_or_else(|| format!("/{name}/"));
+    let plan = directory.plan()?;
+    let files = directory.client_files(&plan, name, Renewal::Never)?;
+    let (ca, root) = (directory.ca()?, directory.client_pair("root", Renewal::Never)?);
+    crate::backup::block_on(async {
+        let client = bundle::client(&plan.endpoints(), &ca, &root, TIMEOUT)?;
+        create_user(&client, options, &prefix).await
+    })?;
+    Ok(format!(
+        "{}\nThe user {name} may read and write the keys that begin with {prefix}\n\
+         Give the application the folder {}.\n",
+        directory.report(&directory.write(files)?),
+        directory.dir.join(folder_of(name)).display()
+    ))
+}
+
+async fn create_user(client: &Client, options: &Options, prefix: &str) -> Result<(), String> {
+    let name = &options.name;
+    let failed = |error: Error| {
+        format!("cannot create the user {name}: {error}; check that the cluster runs, and retry")
+    };
+    if !client.auth_status().await.map_err(failed)?.enabled {
+        return Err("authentication has been disabled, so the certificate would have all rights; \
+                    run `raft-kv auth enable` first"
+            .to_owned());
+    }
+    let (key, range_end) = prefix_range(prefix.to_owned().into());
+    let wanted = Permission { perm_type: PermissionType::Readwrite.into(), key, range_end };
+    let rights = Rights::read(client, name).await.map_err(failed)?;
+    let has_others = rights.roles.iter().flatten().any(|role| role != name)
+        || rights.permissions.iter().flatten().any(|permission| *permission != wanted);
+    if has_others && !options.force {
+        return Err(format!(
+            "the user or role {name} exists with other rights, which the certificate would have \
+             too; choose another name, or add --force"
+        ));
+    }
+    rights.complete(client, name, wanted).await.map_err(failed)
+}
+
+impl Rights {
+    async fn read(client: &Client, name: &str) -> Result<Rights, Error> {
+        let mut rights = Rights { roles: None, permissions: None };
+        if client.user_list().await?.users.iter().any(|user| user == name) {
+            rights.roles = Some(client.user_get(name).await?.roles);
+        }
+        if client.role_list().await?.roles.iter().any(|role| role == name) {
+            rights.permissions = Some(client.role_get(name).await?.perm);
+        }
+        Ok(rights)
+    }
+
+    /// Makes the changes that an earlier run has not made.
+    async fn complete(self, client: &Client, name: &str, wanted: Permission) -> Result<(), Error> {
+        if self.permissions.is_none() {
+            client.role_add(name).await?;
+        }
+        if !self.permissions.unwrap_or_default().contains(&wanted) {
+            client.role_grant_permission(name, wanted).await?;
+        }
+        if self.roles.is_none() {
+            client.user_add(name, None).await?;
+        }
+        if !self.roles.iter().flatten().any(|role| role == name) {
+            client.user_grant_role(name, name).await?;
+        }
+        Ok(())
+    }
+}

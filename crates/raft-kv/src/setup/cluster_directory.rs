@@ -1,0 +1,201 @@
+//! The administrator's directory: the CA, the plan, the bundles, and a folder for each client.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+use archive::Keys;
+use serde_json::Value;
+
+use super::bundle::Bundle;
+use super::files::{self, Files, Readers, cannot_write};
+use super::plan::Plan;
+use super::settings;
+use crate::cert::{Authority, DAYS, Pair, Subject};
+
+const PLAN: &str = "cluster.json";
+const RENEWAL_DAYS: i64 = 180;
+
+/// The directory of one cluster. All files are computed before the first one is written.
+#[derive(Debug, clap::Args)]
+pub struct ClusterDirectory {
+    /// Directory with the cluster's CA, bundles and client credentials
+    #[arg(long, default_value = "raft-kv-cluster")]
+    pub dir: PathBuf,
+}
+
+/// The existing certificates that are replaced.
+#[derive(Clone, Copy)]
+pub enum Renewal {
+    Never,
+    Due,
+    All,
+}
+
+impl ClusterDirectory {
+    pub fn exists(&self) -> bool {
+        self.dir.join(PLAN).exists()
+    }
+
+    pub fn plan(&self) -> Result<Plan, String> {
+        let path = self.dir.join(PLAN);
+        let text = files::read_if_present(&path)?.ok_or_else(|| {
+            format!(
+                "{} is missing; set --dir to the directory that `raft-kv setup cluster` wrote",
+                path.display()
+            )
+        })?;
+        let plan = text.parse::<Value>().ok().and_then(|value| Plan::decode(&value));
+        plan.ok_or_else(|| format!("{} is corrupt; put your stored copy back", path.display()))
+    }
+
+    /// Creates the directory with a new CA, completely or not at all. Returns a report.
+    pub fn create(&self, mut plan: Plan) -> Result<String, String> {
+        if fs::read_dir(&self.dir).is_ok_and(|mut entries| entries.next().is_some()) {
+            return Err(format!("{} is not empty; choose another --dir", self.dir.display()));
+        }
+        let (ca, parent) = (Authority::generate()?, files::parent(&self.dir));
+        plan.token = server::identity::hex_digest(ca.certificate.as_bytes());
+        let scratch = tempfile::tempdir_in(parent).map_err(|it| cannot_write(&self.dir, &it))?;
+        let new = ClusterDirectory { dir: scratch.path().join("new") };
+        files::write(&new.dir.join("ca.crt"), &ca.certificate, Readers::Owner)?;
+        files::write(&new.dir.join("ca.key"), &ca.key, Readers::Owner)?;
+        let written = new.write(new.all_files(&plan, Renewal::Never)?)?;
+        fs::rename(&new.dir, &self.dir)
+            .and_then(|()| File::open(parent)?.sync_all())
+            .map_err(|error| cannot_write(&self.dir, &error))?;
+        Ok(self.report(&written))
+    }
+
+    /// Makes all files match the plan. Returns a report.
+    pub fn update(&self, plan: &Plan, renewal: Renewal) -> Result<String, String> {
+        Ok(self.report(&self.write(self.all_files(plan, renewal)?)?))
+    }
+
+    /// Writes the files that differ, and returns their paths. All paths are relative.
+    pub fn write(&self, wanted: Files) -> Result<Vec<PathBuf>, String> {
+        let mut written = Vec::new();
+        for (name, text) in wanted {
+            let path = self.dir.join(&name);
+            if !files::has(&path, &text) {
+                files::write(&path, &text, Readers::Owner)?;
+                written.push(name);
+            }
+        }
+        Ok(written)
+    }
+
+    pub fn report(&self, written: &[PathBuf]) -> String {
+        let mut text = String::new();
+        for name in written {
+            text += &format!("wrote {}\n", self.dir.join(name).display());
+        }
+        if text.is_empty() { format!("{} is up to date.\n", self.dir.display()) } else { text }
+    }
+
+    /// Returns the CA's certificate.
+    pub fn ca(&self) -> Result<String, String> {
+        files::read(&self.dir.join("ca.crt"))
+    }
+
+    /// Returns a user's certificate and key, which are new unless the directory has them.
+    pub fn client_pair(&self, user: &str, renewal: Renewal) -> Result<Pair, String> {
+        let (subject, folder) = (Subject::client(user)?, self.dir.join(folder_of(user)));
+        let certificate = files::read_if_present(&folder.join("client.crt"))?;
+        let present = certificate.zip(files::read_if_present(&folder.join("client.key"))?);
+        self.pair(present.map(|(certificate, key)| Pair { certificate, key }), &subject, renewal)
+    }
+
+    /// Returns the files of a user's folder.
+    pub fn client_files(&self, plan: &Plan, user: &str, renewal: Renewal) -> Result<Files, String> {
+        let (pair, folder) = (self.client_pair(user, renewal)?, folder_of(user));
+        let backup_url = plan.backup_url.as_deref().filter(|_| user == "root");
+        let variables = settings::of_client(&plan.endpoints(), "client", backup_url)?;
+        Ok(vec![
+            (folder.join("ca.crt"), self.ca()?),
+            // The key is first, so that an interrupted renewal is still due.
+            (folder.join("client.key"), pair.key),
+            (folder.join("client.crt"), pair.certificate),
+            (folder.join("client.env"), variables),
+        ])
+    }
+
+    fn all_files(&self, plan: &Plan, renewal: Renewal) -> Result<Files, String> {
+        let mut all = self.client_files(plan, "root", renewal)?;
+        let backup_key = plan.backup_url.is_some().then(|| self.backup_key()).transpose()?;
+        if let Some(key) = &backup_key {
+            all.push((folder_of("root").join("backup.key"), key.clone()));
+            all.push(("backup.key".into(), key.clone()));
+        }
+        for entry in fs::read_dir(&self.dir).into_iter().flatten().flatten() {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if let Some(user) = name.strip_prefix("app-").filter(|_| entry.path().is_dir()) {
+                all.extend(self.client_files(plan, user, renewal)?);
+            }
+        }
+        for member in &plan.members {
+            let name = PathBuf::from(format!("{}.bundle", member.name));
+            let present = self.bundle(&name, plan)?.filter(|it| it.member.host == member.host);
+            let bundle = Bundle {
+                plan: plan.clone(),
+                member: member.clone(),
+                ca: self.ca()?,
+                pair: self.pair(present.map(|it| it.pair), &member.subject()?, renewal)?,
+                backup_key: backup_key.clone(),
+            };
+            all.push((name, bundle.encode()));
+        }
+        all.push((PLAN.into(), format!("{:#}\n", plan.encode())));
+        Ok(all)
+    }
+
+    fn bundle(&self, name: &Path, plan: &Plan) -> Result<Option<Bundle>, String> {
+        let path = self.dir.join(name);
+        match path.exists().then(|| Bundle::read(&path)).transpose()? {
+            Some(bundle) if bundle.plan.token != plan.token => {
+                Err(format!("{} belongs to another cluster; move it away", path.display()))
+            }
+            bundle => Ok(bundle),
+        }
+    }
+
+    /// Returns the backup key. A missing key is generated only if no archive can depend on it.
+    fn backup_key(&self) -> Result<String, String> {
+        let path = self.dir.join("backup.key");
+        if path.exists() || (self.exists() && self.plan()?.backup_url.is_some()) {
+            let text = files::read(&path)?;
+            return Keys::read(&path).map(|_| text);
+        }
+        Ok(Keys::generate()?.1)
+    }
+
+    fn pair(
+        &self,
+        present: Option<Pair>,
+        subject: &Subject,
+        renewal: Renewal,
+    ) -> Result<Pair, String> {
+        let is_kept = |pair: &Pair| match renewal {
+            Renewal::Never => true,
+            Renewal::Due => pair.is_valid_in(RENEWAL_DAYS),
+            Renewal::All => false,
+        };
+        if let Some(pair) = present.filter(is_kept) {
+            return Ok(pair);
+        }
+        let ca = Pair { certificate: self.ca()?, key: files::read(&self.dir.join("ca.key"))? };
+        let pair = Authority::load(&ca)?.issue(subject, DAYS)?;
+        if !pair.is_valid_in(RENEWAL_DAYS) {
+            cli::print_error(format_args!(
+                "Warning: the certificate {} expires with the CA, within {RENEWAL_DAYS} days; \
+                 renew ca.crt as docs/security.md describes.",
+                subject.file_stem()
+            ));
+        }
+        Ok(pair)
+    }
+}
+
+/// Returns the name of the folder with a user's credentials.
+pub fn folder_of(user: &str) -> PathBuf {
+    if user == "root" { "admin".into() } else { format!("app-{user}").into() }
+}

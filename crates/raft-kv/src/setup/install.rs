@@ -1,0 +1,272 @@
+//! The command `setup install`, which makes all checks before it changes the machine.
+
+use std::fs;
+use std::io::{self, Write as _};
+use std::net::{TcpListener, ToSocketAddrs as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use archive::Archive;
+use tempfile::NamedTempFile;
+
+use super::bundle::Bundle;
+use super::files::{self, Files, Readers, cannot_write};
+use super::machine::Machine;
+use super::start::{Start, first_state, target_flags};
+use super::{plan, settings};
+use crate::restore::{Interrupt, write_directory};
+
+/// The installed file that identifies the cluster.
+const TOKEN: &str = "cluster-token";
+/// Variables with which the operator's settings would describe another member.
+const RESERVED: [&str; 5] =
+    ["ETCD_NAME", "ETCD_DATA_DIR", "ETCD_INITIAL_CLUSTER", "ETCD_JOIN", "ETCD_CONFIG_FILE"];
+
+/// The arguments of `setup install`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+The files go to /etc/raft-kv/member. A member without data joins its cluster, or founds it at the
+first installation. Data is never overwritten, and a member that serves is never restarted.")]
+pub struct Options {
+    /// This machine's file from `setup cluster` or `setup member`
+    bundle: PathBuf,
+    /// Replace installed certificates and settings of the same cluster
+    #[arg(long)]
+    force: bool,
+    /// Restore the backup on this member, which the others can then join
+    #[arg(long)]
+    restore: bool,
+    /// Restore the state at this time, as in `backup restore`
+    #[arg(long, value_name = "TIME", requires = "restore")]
+    to_time: Option<String>,
+    /// Restore the last state with this revision
+    #[arg(long, value_name = "REVISION", requires = "restore", conflicts_with = "to_time")]
+    to_revision: Option<String>,
+    /// Restore from this archive history, as `backup list` names it
+    #[arg(long, value_name = "NAME", requires = "restore")]
+    history: Option<String>,
+    /// Install below this directory for the present user, and start no service
+    #[arg(long, value_name = "DIR")]
+    root: Option<PathBuf>,
+}
+
+struct Installation<'a> {
+    options: &'a Options,
+    bundle: Bundle,
+    machine: Machine,
+    /// The text of `member.env`.
+    settings: String,
+    /// The text of the operator's `raft-kv.env`.
+    overrides: String,
+}
+
+/// Installs a bundle, and returns a report.
+pub fn run(options: &Options) -> Result<String, String> {
+    let bundle = Bundle::read(&options.bundle)?;
+    let machine = Machine::new(options.root.as_deref())?;
+    let settings = settings::of_member(&bundle, &machine.folder, &machine.data_dir)?;
+    let overrides = files::read_if_present(&machine.overrides)?.unwrap_or_default();
+    Installation { options, bundle, machine, settings, overrides }.run()
+}
+
+/// Checks that this process can write to an archive. Creates its last directory, as a member does.
+pub fn check_backup(url: &str) -> Result<(), String> {
+    let location = plan::location(url)?;
+    let failed = |error: io::Error| format!("cannot write to {location}: {error}");
+    if let Some(directory) = location.directory() {
+        match fs::DirBuilder::new().mode(0o700).create(directory) {
+            Err(error) if !directory.is_dir() => return Err(failed(error)),
+            _ => {}
+        }
+    }
+    crate::backup::block_on(async {
+        Archive::open(&location).map_err(failed)?.check_access().await.map_err(failed)
+    })
+}
+
+impl Installation<'_> {
+    fn run(&self) -> Result<String, String> {
+        let Installation { options, bundle, machine, .. } = self;
+        let is_installed = self.check_identity()?;
+        self.check_addresses(!is_installed || options.restore)?;
+        let wanted = self.files()?;
+        let drop_in = machine.drop_in(bundle.plan.backup_directory()?.as_deref())?;
+        let mut all = wanted.iter().chain(&drop_in);
+        let changed = all.find(|(path, text)| path.exists() && !files::has(path, text));
+        if let Some((path, _)) = changed.filter(|_| !options.force) {
+            let path = path.display();
+            return Err(format!("{path} differs from the bundle; add --force to replace it"));
+        }
+        let start = Start::choose(bundle, &machine.data_dir, is_installed, options.restore)?;
+        let has_new_settings = !files::has(&machine.folder.join("member.env"), &self.settings);
+        // An outage of the archive must not prevent the renewal of a certificate.
+        if has_new_settings {
+            self.check_archive()?;
+        }
+
+        let outcome = self.prepare_data(&start)?;
+        for (path, text) in &wanted {
+            files::write(path, text, machine.readers())?;
+        }
+        if let Some((path, text)) = &drop_in {
+            files::write(path, text, Readers::All)?;
+        }
+        let (name, folder) = (&bundle.member.name, machine.folder.display());
+        let mut report = format!("Installed {name} in {folder}; it {outcome}.\n");
+        if has_new_settings && machine.is_serving() {
+            report += "The changed settings apply after `systemctl restart raft-kv`.\n";
+        }
+        // The first founder cannot serve before the next one is installed.
+        let seconds = if matches!(start, Start::Join(_) | Start::Restore) { 60 } else { 3 };
+        report += &machine.start(Duration::from_secs(seconds))?;
+        Ok(report)
+    }
+
+    /// Checks that the machine can take the bundle's identity. Returns whether it has had a bundle
+    /// of this cluster before.
+    fn check_identity(&self) -> Result<bool, String> {
+        let token = files::read_if_present(&self.machine.folder.join(TOKEN))?;
+        if token.as_ref().is_some_and(|token| token.trim() != self.bundle.plan.token) {
+            return Err(format!(
+                "the bundle belongs to another cluster than this machine; use the right one, or \
+                 stop the member and move {} and {} away",
+                self.machine.folder.display(),
+                self.machine.data_dir.display()
+            ));
+        }
+        let overrides = settings::parse(&self.overrides);
+        if let Some((name, _)) = overrides.iter().find(|(name, _)| RESERVED.contains(name)) {
+            return Err(format!(
+                "{} sets {name}, which would override the bundle; remove the settings of the \
+                 earlier member from it",
+                self.machine.overrides.display()
+            ));
+        }
+        if !self.bundle.pair.is_valid_in(0) {
+            return Err("the bundle's certificate is not valid now; check this machine's clock, \
+                        or run `raft-kv setup renew`"
+                .to_owned());
+        }
+        Ok(token.is_some())
+    }
+
+    fn check_addresses(&self, needs_free_ports: bool) -> Result<(), String> {
+        let member = &self.bundle.member;
+        let (name, host) = (&member.name, member.host.as_str());
+        TcpListener::bind((host, 0)).map_err(|error| {
+            format!(
+                "the bundle is for {name} at {host}, which is not an address of this machine: \
+                 {error}. Use this machine's bundle, or correct the address with `raft-kv setup \
+                 member {name}=HOST --replace {name}`"
+            )
+        })?;
+        for peer in self.bundle.peers() {
+            // Only a warning, because the name of a lost machine may be gone.
+            if let Err(error) = (peer.host.as_str(), peer.port).to_socket_addrs() {
+                cli::print_error(format_args!("Warning: cannot resolve {}: {error}.", peer.host));
+            }
+        }
+        if needs_free_ports {
+            let hosts = member.listen_hosts();
+            let for_clients = hosts.iter().map(|host| (*host, member.port));
+            for (host, port) in for_clients.chain([(hosts[0], member.peer_port())]) {
+                TcpListener::bind((host, port)).map_err(|error| {
+                    format!("cannot listen on port {port} of {host}: {error}; stop its process")
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    fn files(&self) -> Result<Files, String> {
+        let (bundle, folder) = (&self.bundle, &self.machine.folder);
+        let local = plan::url("127.0.0.1", bundle.member.port);
+        let mut all = vec![
+            (folder.join(TOKEN), format!("{}\n", bundle.plan.token)),
+            (folder.join("ca.crt"), bundle.ca.clone()),
+            (folder.join("member.key"), bundle.pair.key.clone()),
+            (folder.join("member.crt"), bundle.pair.certificate.clone()),
+            (folder.join("client.env"), settings::of_client(&local, "member", None)?),
+        ];
+        all.extend(bundle.backup_key.clone().map(|key| (folder.join("backup.key"), key)));
+        all.push((folder.join("member.env"), self.settings.clone()));
+        Ok(all)
+    }
+
+    fn check_archive(&self) -> Result<(), String> {
+        let Some(url) = &self.bundle.plan.backup_url else { return Ok(()) };
+        if self.run_as_service(&["setup", "check-backup", url.as_str()].map(str::to_owned))? {
+            return Ok(());
+        }
+        Err("the member could not write its backup, so nothing was installed. Mount the directory \
+             and let the user raft-kv write to it, or correct the URL or the credentials with \
+             `raft-kv setup cluster --force`"
+            .to_owned())
+    }
+
+    /// Writes the data directory or the request to join. Returns the end of the report's sentence.
+    fn prepare_data(&self, start: &Start) -> Result<&'static str, String> {
+        let (outcome, replaces) = match start {
+            Start::Resume => return Ok("keeps its data"),
+            Start::Join(replaces) => ("joins the running cluster", replaces.as_deref()),
+            Start::Found(target) => {
+                self.own_data_dir()?;
+                write_directory(target, first_state(), &Interrupt::catch()?)?;
+                self.own_data_dir()?;
+                ("founds an empty cluster with authentication enabled", None)
+            }
+            Start::Restore => {
+                self.restore()?;
+                ("has the restored data, so install the other members without --restore", None)
+            }
+        };
+        // A file of its own, because this depends on the cluster's state and not on the bundle.
+        let text = settings::assignments("", &[("ETCD_REPLACE", replaces.unwrap_or_default())])?;
+        files::write(&self.machine.folder.join("join.env"), &text, self.machine.readers())?;
+        Ok(outcome)
+    }
+
+    /// Creates the data directory if it is missing, and gives its files to the service.
+    fn own_data_dir(&self) -> Result<(), String> {
+        let path = &self.machine.data_dir;
+        files::create_directory(path, Readers::Owner)
+            .and_then(|()| self.machine.give_to_service(&path.canonicalize()?))
+            .map_err(|error| cannot_write(path, &error))
+    }
+
+    fn restore(&self) -> Result<(), String> {
+        let Installation { options, bundle, machine, .. } = self;
+        let (Some(url), Some(key)) = (&bundle.plan.backup_url, &bundle.backup_key) else {
+            return Err("the bundle has no backup to restore; see docs/recovery.md".to_owned());
+        };
+        let key = self.temporary_key(key).map_err(|it| cannot_write(Path::new("/tmp"), &it))?;
+        let mut arguments = vec!["backup".to_owned(), "restore".to_owned()];
+        arguments.push(format!("--backup-url={url}"));
+        arguments.push(format!("--backup-key-file={}", key.path().display()));
+        arguments.extend(target_flags(bundle, &machine.data_dir, &bundle.member.entry()));
+        arguments.extend(options.to_time.iter().map(|it| format!("--to-time={it}")));
+        arguments.extend(options.to_revision.iter().map(|it| format!("--to-revision={it}")));
+        arguments.extend(options.history.iter().map(|it| format!("--history={it}")));
+        self.own_data_dir()?;
+        if self.run_as_service(&arguments)? {
+            return Ok(());
+        }
+        Err("the restore failed, so nothing was installed".to_owned())
+    }
+
+    /// Writes a file that only the service can read. Root's `$TMPDIR` may be closed to it.
+    fn temporary_key(&self, key: &str) -> io::Result<NamedTempFile> {
+        let mut file = NamedTempFile::new_in("/tmp")?;
+        file.write_all(key.as_bytes())?;
+        self.machine.give_to_service(file.path())?;
+        Ok(file)
+    }
+
+    fn run_as_service(&self, arguments: &[String]) -> Result<bool, String> {
+        let mut variables = settings::parse(&self.settings);
+        variables.extend(settings::parse(&self.overrides));
+        variables.retain(|(name, _)| !name.starts_with("ETCD_") || *name == "ETCD_HOLD_UPGRADE");
+        self.machine.run_as_service(arguments, &variables)
+    }
+}

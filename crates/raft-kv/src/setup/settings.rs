@@ -1,0 +1,100 @@
+//! The variables of members and clients, in a form that both systemd and shells read.
+
+use std::path::Path;
+
+use super::bundle::Bundle;
+use super::plan::url;
+use crate::cert::MEMBER_CN;
+
+/// Returns the settings of a member whose keys are in `folder`.
+///
+/// They have `--join` and no `--initial-cluster`, so that members that lose their disks never found
+/// a cluster without users, in which every certificate would have all rights.
+pub fn of_member(bundle: &Bundle, folder: &Path, data_dir: &Path) -> Result<String, String> {
+    let (member, hosts) = (&bundle.member, bundle.member.listen_hosts());
+    let listen = Vec::from_iter(hosts.iter().map(|host| url(host, member.port)));
+    let peers = Vec::from_iter(bundle.peers().iter().map(|it| it.peer_url()));
+    let join = if peers.is_empty() { member.peer_url() } else { peers.join(",") };
+    let file = |name: &str| folder.join(name).display().to_string();
+    let mut text =
+        "# Written by `raft-kv setup`. Your own settings belong in ../raft-kv.env.\n".to_owned();
+    text += &assignments(
+        "ETCD_",
+        &[
+            ("NAME", member.name.as_str()),
+            ("DATA_DIR", data_dir.display().to_string().as_str()),
+            ("LISTEN_PEER_URLS", url(hosts[0], member.peer_port()).as_str()),
+            ("INITIAL_ADVERTISE_PEER_URLS", member.peer_url().as_str()),
+            ("LISTEN_CLIENT_URLS", listen.join(",").as_str()),
+            ("ADVERTISE_CLIENT_URLS", member.client_url().as_str()),
+            ("JOIN", join.as_str()),
+            ("AUTO_COMPACTION_RETENTION", "1h"),
+            ("HOLD_UPGRADE", "true"),
+            ("PEER_CERT_ALLOWED_CN", MEMBER_CN),
+        ],
+    )?;
+    for prefix in ["ETCD_PEER_", "ETCD_"] {
+        text += &assignments(
+            prefix,
+            &[
+                ("CERT_FILE", file("member.crt").as_str()),
+                ("KEY_FILE", file("member.key").as_str()),
+                ("TRUSTED_CA_FILE", file("ca.crt").as_str()),
+                ("CLIENT_CERT_AUTH", "true"),
+            ],
+        )?;
+    }
+    if let Some(url) = &bundle.plan.backup_url {
+        let key = file("backup.key");
+        text += &assignments("ETCD_BACKUP_", &[("URL", url.as_str()), ("KEY_FILE", key.as_str())])?;
+    }
+    Ok(text + bundle.plan.backup_credentials.as_str())
+}
+
+/// Returns the settings of a client whose `STEM.crt` and `STEM.key` are beside them.
+pub fn of_client(endpoints: &str, stem: &str, backup_url: Option<&str>) -> Result<String, String> {
+    let mut text = format!(
+        r#"# Written by `raft-kv setup`. Read it with `source` in bash or zsh.
+raft_kv_folder="$(dirname "$(realpath "${{BASH_SOURCE:-$0}}")")"
+unset RAFTKV_ENDPOINTS
+export ETCDCTL_ENDPOINTS='{endpoints}'
+export ETCDCTL_CACERT="$raft_kv_folder/ca.crt"
+export ETCDCTL_CERT="$raft_kv_folder/{stem}.crt"
+export ETCDCTL_KEY="$raft_kv_folder/{stem}.key"
+"#
+    );
+    if let Some(url) = backup_url {
+        text += &assignments("export ", &[("ETCD_BACKUP_URL", url)])?;
+        text += "export ETCD_BACKUP_KEY_FILE=\"$raft_kv_folder/backup.key\"\n";
+    }
+    Ok(text)
+}
+
+/// Returns a line for each variable, with `prefix` in front of its name.
+pub fn assignments(prefix: &str, variables: &[(&str, &str)]) -> Result<String, String> {
+    let mut text = String::new();
+    for (name, value) in variables {
+        if value.contains(|it: char| it == '\'' || it.is_control()) {
+            return Err(format!(
+                "the value of {name} has an apostrophe or a control character; choose another one"
+            ));
+        }
+        text += &format!("{prefix}{name}='{value}'\n");
+    }
+    Ok(text)
+}
+
+/// Reads the variables of an environment file. A line without `=` has an empty value.
+pub fn parse(text: &str) -> Vec<(&str, &str)> {
+    let mut variables = Vec::new();
+    for line in text.lines().map(str::trim) {
+        if line.is_empty() || line.starts_with(['#', ';']) {
+            continue;
+        }
+        let (name, value) = line.split_once('=').unwrap_or((line, ""));
+        let value = value.trim();
+        let inside = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
+        variables.push((name.trim(), inside('\'').or(inside('"')).unwrap_or(value)));
+    }
+    variables
+}

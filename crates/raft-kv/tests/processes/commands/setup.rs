@@ -1,0 +1,174 @@
+//! `raft-kv setup` on loopback, without systemd. `tests/packages/production.sh` covers the service.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+use std::process::{Child, Output};
+
+use crate::support::command::{BINARY, Run as _, assert_prints, isolated, raft_kv};
+use crate::support::ports::free_port;
+
+/// A directory with the administrator's files, and a folder for each machine.
+struct Site(tempfile::TempDir);
+
+/// A member, which is killed when this value is dropped.
+struct Process(Child);
+
+impl Site {
+    fn new() -> Site {
+        Site(tempfile::tempdir().unwrap())
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap()
+    }
+
+    #[track_caller]
+    fn setup(&self, words: &str, succeeds: bool, text: &str) {
+        let output = raft_kv("setup").words(words).current_dir(self.0.path()).run();
+        assert_prints(&output, succeeds, &[text]);
+    }
+
+    #[track_caller]
+    fn install(&self, name: &str, flags: &str, succeeds: bool, text: &str) {
+        let words = format!("install raft-kv-cluster/{name}.bundle --root {name} {flags}");
+        self.setup(&words, succeeds, text);
+    }
+
+    fn start(&self, name: &str) -> Process {
+        let script = r#"set -a; . ./member.env; . ./join.env; exec "$0" server --log-level=error"#;
+        let folder = self.path(name).join("etc/raft-kv/member");
+        Process(isolated("sh").args(["-c", script, BINARY]).current_dir(folder).spawn().unwrap())
+    }
+
+    /// Runs a client command with the settings in a folder.
+    fn client(&self, folder: &str, words: &str) -> Output {
+        let script = format!(r#"source {folder}/client.env; "$0" --command-timeout=60s {words}"#);
+        isolated("bash").args(["-c", script.as_str(), BINARY]).current_dir(self.0.path()).run()
+    }
+
+    fn wait_for(&self, name: &str) {
+        let local = format!("{name}/etc/raft-kv/member");
+        assert_prints(&self.client(&local, &format!("member wait {name}")), true, &[name]);
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Returns the argument for a member with two adjacent free ports.
+fn member(name: &str) -> String {
+    loop {
+        let port = free_port();
+        if free_port() == port + 1 {
+            return format!("{name}=127.0.0.1:{port}");
+        }
+    }
+}
+
+#[test]
+fn installed_cluster_authenticates_from_its_start_grows_and_is_restored() {
+    let (site, admin, app) = (Site::new(), "raft-kv-cluster/admin", "raft-kv-cluster/app-shop");
+    let backup = format!("--backup-url=file://{}", site.path("mount/archive").display());
+    let m1 = member("m1");
+    site.setup(&format!("cluster {m1} {} {backup}", member("m2")), true, "backup.key");
+    site.install("m1", "", false, "could not write its backup");
+    assert!(!site.path("m1").exists());
+    fs::create_dir(site.path("mount")).unwrap();
+    site.install("m1", "", true, "founds");
+    site.install("m2", "", true, "founds");
+    let founders = [site.start("m1"), site.start("m2")];
+    site.wait_for("m1");
+    site.wait_for("m2");
+    assert_prints(&site.client("m1/etc/raft-kv/member", "get a"), false, &["permission denied"]);
+    site.setup(&format!("cluster {m1} {} --dir other", member("m9")), true, "m9.bundle");
+    site.setup("install other/m9.bundle --root m9", false, "belongs to another cluster");
+
+    site.setup("app shop", true, "app-shop/client.crt");
+    site.setup("app shop", true, "is up to date");
+    site.setup("app shop --prefix /", false, "other rights");
+    assert_prints(&site.client(app, "put /shop/greeting hello"), true, &["OK"]);
+    assert_prints(&site.client(app, "put /shopping list"), false, &["permission denied"]);
+    assert_prints(&site.client(admin, "backup now"), true, &["Uploaded"]);
+
+    site.setup(&format!("member {}", member("m3")), true, "m3.bundle");
+    site.install("m3", "--restore", false, "m1 is running");
+    site.install("m3", "", true, "joins");
+    let third = site.start("m3");
+    site.wait_for("m3");
+    drop(third);
+    site.setup(&format!("member {} --replace m3", member("m4")), true, "m4.bundle");
+    site.install("m4", "", true, "joins");
+    assert_eq!(site.read("m4/etc/raft-kv/member/join.env"), "ETCD_REPLACE='m3'\n");
+
+    drop(founders);
+    site.install("m1", "--force --restore", false, "not empty");
+    fs::remove_dir_all(site.path("m1/var")).unwrap();
+    site.install("m1", "--force", false, "no cluster to join");
+    site.install("m1", "--force --restore", true, "authentication is on");
+    let _restored = site.start("m1");
+    site.wait_for("m1");
+    assert_prints(&site.client(app, "get /shop/greeting"), true, &["hello"]);
+}
+
+#[test]
+fn repeated_steps_change_nothing_and_renewed_bundles_need_force() {
+    let (site, key) = (Site::new(), "m1/etc/raft-kv/member/member.key");
+    let cluster = format!("cluster {}", member("m1"));
+    site.setup(&cluster, true, "has no backup");
+    let bundle = site.read("raft-kv-cluster/m1.bundle");
+    for secret in ["raft-kv-cluster/ca.key", "raft-kv-cluster/admin/client.key"] {
+        assert!(!bundle.contains(site.read(secret).lines().nth(2).unwrap()), "{secret}");
+    }
+    let converted = format!("\u{feff}{}", bundle.replace('\n', "\r\n"));
+    fs::write(site.path("raft-kv-cluster/m1.bundle"), converted).unwrap();
+    site.setup(&cluster, true, "is up to date");
+    site.setup("renew", true, "is up to date");
+    site.install("m1", "", true, "founds");
+    site.install("m1", "", true, "keeps its data");
+
+    let first_key = site.read(key);
+    site.setup("renew --force", true, "m1.bundle");
+    site.install("m1", "", false, "add --force");
+    assert_eq!(site.read(key), first_key);
+    site.install("m1", "--force", true, "keeps its data");
+    assert_ne!(site.read(key), first_key);
+    for secret in [key, "raft-kv-cluster", "raft-kv-cluster/m1.bundle"] {
+        assert_eq!(site.path(secret).metadata().unwrap().permissions().mode() & 0o077, 0);
+    }
+}
+
+#[test]
+fn wrong_arguments_and_bundles_are_refused_without_changes() {
+    let (site, m1) = (Site::new(), member("m1"));
+    site.setup("cluster m1=127.0.0.1 m2=127.0.0.1", false, "the same address");
+    site.setup(&format!("cluster {m1} --backup-url /mnt"), false, "invalid backup URL");
+    site.setup("renew", false, "set --dir");
+    assert_eq!(fs::read_dir(site.0.path()).unwrap().count(), 0);
+
+    site.setup(&format!("cluster {m1}"), true, "m1.bundle");
+    site.setup(&format!("cluster {m1} --backup-url file:///mnt/a"), false, "add --force");
+    site.setup("member m2=127.0.0.2 --replace m9", false, "must name one of m1");
+    site.setup("app root", false, "administrator");
+    site.setup("app raft-kv-member", false, "reserved");
+    let edited = site.read("raft-kv-cluster/m1.bundle").replace("m1", "m2");
+    fs::write(site.path("edited"), edited).unwrap();
+    site.setup("install edited --root m1", false, "corrupt");
+    assert!(!site.path("m1").exists());
+
+    site.install("m1", "", true, "founds");
+    site.setup(&format!("cluster {m1} --dir other"), true, "m1.bundle");
+    site.setup("install other/m1.bundle --root m1 --force", false, "belongs to another cluster");
+    fs::remove_dir_all(site.path("m1/etc")).unwrap();
+    site.setup("install other/m1.bundle --root m1 --force", false, "data of another cluster");
+    assert!(!site.path("m1/etc").exists());
+    site.install("m1", "", true, "keeps its data");
+}
