@@ -3,7 +3,7 @@
 machines=(m1 m2 m3)
 declare -A init
 
-# boot MACHINE: boots a copy-on-write view of the system, and waits for its systemd.
+# boot MACHINE [NSPAWN_OPTION]...: boots a copy-on-write view of the system, and waits for its systemd.
 boot() {
     local root="$folder/$1" cgroup
     mkdir "$root" "$root.changes" "$root.work"
@@ -18,7 +18,7 @@ boot() {
         done
         exec systemd-nspawn --quiet --boot --directory="$root" --register=no --keep-unit \
             --resolv-conf=off --link-journal=no --console=read-only \
-            --bind-ro="$packages:/packages" --bind="$folder/archive:/srv/archive"
+            --bind-ro="$packages:/packages" --bind="$folder/archive:/srv/archive" "${@:2}"
     ) </dev/null >"$root.console" 2>&1 &
     wait_until has_booted "$1" $!
 }
