@@ -231,11 +231,14 @@ impl ConnectionBudget {
     /// Continues the calls that wait, as long as there is room.
     pub fn resume_waiting(&self) {
         while self.has_waiting.load(Ordering::Relaxed) && self.has_room() {
-            let act = self.lock().acts.pop_front();
-            match act {
-                Some(act) => act(),
-                None => self.has_waiting.store(false, Ordering::Relaxed),
-            }
+            let mut waiting = self.lock();
+            let Some(act) = waiting.acts.pop_front() else {
+                // Under the lock, or this could hide a call that another thread has just queued.
+                self.has_waiting.store(false, Ordering::Relaxed);
+                return;
+            };
+            drop(waiting);
+            act();
         }
     }
 
