@@ -10,7 +10,7 @@ use crate::retention::Retention;
 use crate::scratch::Scratch;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
@@ -144,12 +144,12 @@ impl Cache {
 
     /// Notes that a new checkpoint would lack other values than the newest one.
     pub fn note_changed_losses(&self) {
-        self.has_changed_losses.store(true, Relaxed);
+        self.has_changed_losses.store(true, Release);
     }
 
     /// Returns whether that was noted since the last call.
     pub fn take_changed_losses(&self) -> bool {
-        self.has_changed_losses.swap(false, Relaxed)
+        self.has_changed_losses.swap(false, Acquire)
     }
 
     /// Notes that the record at `address` has kept the unreadable value of the one at `source`.
@@ -169,12 +169,12 @@ impl Cache {
 
     /// Notes that the last view has let go of a file that no checkpoint needs.
     pub fn note_released_file(&self) {
-        self.has_released_file.store(true, Relaxed);
+        self.has_released_file.store(true, Release);
     }
 
     /// Returns whether that has happened since the last call.
     pub fn take_released_file(&self) -> bool {
-        self.has_released_file.swap(false, Relaxed)
+        self.has_released_file.swap(false, Acquire)
     }
 
     /// Removes the blocks that no longer exist from the queues. Takes time for each block in them.
