@@ -4,6 +4,7 @@
 pub mod doc_comments;
 pub mod import_cycles;
 pub mod layers;
+pub mod linkage;
 pub mod links;
 pub mod retired_words;
 

@@ -1,5 +1,6 @@
 //! The files that both packages have.
 
+use super::architecture::Architecture;
 use super::licences;
 use super::system::{Result, at, copy, files, output, source, write};
 use std::path::{Path, PathBuf};
@@ -17,17 +18,26 @@ pub enum Prefix {
 /// The files that take time to produce.
 pub struct Contents {
     /// The stripped binary.
-    binary: PathBuf,
-    licences: String,
+    pub binary: PathBuf,
+    pub architecture: Architecture,
+    pub licences: String,
 }
 
 impl Contents {
     /// Strips a copy of the binary in `staging`, and collects the licences.
-    pub fn prepare(original: &Path, staging: &Path) -> Result<Contents> {
+    pub fn prepare(
+        original: &Path,
+        architecture: Architecture,
+        staging: &Path,
+    ) -> Result<Contents> {
         let binary = staging.join("raft-kv");
         copy(original, &binary, 0o755)?;
-        output(Command::new("strip").arg("--remove-section=.comment").arg(&binary))?;
-        Ok(Contents { binary, licences: licences::of_dependencies()? })
+        output(architecture.strip().arg("--remove-section=.comment").arg(&binary))?;
+        Ok(Contents {
+            binary,
+            architecture,
+            licences: licences::of_dependencies(&architecture.tuple())?,
+        })
     }
 
     /// Writes the files below `root`, which stands for the prefix.
@@ -65,7 +75,7 @@ impl Contents {
             ("fish", "fish/vendor_completions.d/raft-kv.fish"),
             ("zsh", zsh),
         ] {
-            let script = output(Command::new(&self.binary).args(["completion", shell]))?;
+            let script = output(self.architecture.run(&self.binary).args(["completion", shell]))?;
             write(&root.join("share").join(path), script, 0o644)?;
         }
         Ok(())
@@ -73,7 +83,7 @@ impl Contents {
 
     fn install_documents(&self, root: &Path) -> Result<()> {
         let pages = root.join("share/man/man1");
-        output(Command::new(&self.binary).arg("man").arg(&pages))?;
+        output(self.architecture.run(&self.binary).arg("man").arg(&pages))?;
         let names = files(&pages)?;
         output(Command::new("chmod").arg("644").args(&names).current_dir(&pages))?;
         output(Command::new("gzip").args(["-9", "--no-name"]).args(&names).current_dir(&pages))?;

@@ -13,11 +13,12 @@ const MAINTAINER: (&str, &str) = ("The Raft-KV developers", "raft-kv@example.org
 pub fn build(
     contents: &Contents,
     release: &Release,
+    glibc_minor: u32,
     staging: &Path,
     folder: &Path,
 ) -> Result<String> {
     let root = staging.join("debian/raft-kv");
-    let architecture = output(Command::new("dpkg").arg("--print-architecture"))?.trim().to_owned();
+    let architecture = contents.architecture.debian_name;
     contents.install(&root.join("usr"), Prefix::System)?;
     write(&root.join("etc/raft-kv/raft-kv.env"), source("packaging/systemd/raft-kv.env")?, 0o600)?;
     let overrides = source("packaging/debian/lintian-overrides")?;
@@ -31,9 +32,9 @@ pub fn build(
     let sums = output(Command::new("md5sum").args(unchanging).current_dir(&root))?;
     write(&root.join("DEBIAN/md5sums"), sums, 0o644)?;
     let control = template("control", release)?
-        .replace("@ARCHITECTURE@", &architecture)
+        .replace("@ARCHITECTURE@", architecture)
         .replace("@INSTALLED_SIZE@", &kibibytes.to_string())
-        .replace("@LIBRARIES@", &libraries(staging)?);
+        .replace("@GLIBC@", &format!("2.{glibc_minor}"));
     write(&root.join("DEBIAN/control"), control, 0o644)?;
     for (name, mode) in
         [("conffiles", 0o644), ("postinst", 0o755), ("prerm", 0o755), ("postrm", 0o755)]
@@ -73,15 +74,4 @@ fn template(name: &str, release: &Release) -> Result<String> {
         .replace("@VERSION@", &release.version)
         .replace("@DATE@", &release.changelog_date()?)
         .replace("@MAINTAINER@", &maintainer))
-}
-
-/// Returns the packages of the binary's shared libraries, with the versions that its symbols need.
-fn libraries(staging: &Path) -> Result<String> {
-    // The tool runs only in a source package.
-    let control = "Source: raft-kv\n\nPackage: raft-kv\nArchitecture: any\n";
-    write(&staging.join("debian/control"), control, 0o644)?;
-    let mut command = Command::new("dpkg-shlibdeps");
-    let text = output(command.args(["-O", "debian/raft-kv/usr/bin/raft-kv"]).current_dir(staging))?;
-    let list = text.lines().find_map(|line| line.strip_prefix("shlibs:Depends="));
-    Ok(list.ok_or("dpkg-shlibdeps found no shared libraries")?.to_owned())
 }

@@ -3,6 +3,7 @@
 //! An instrumented build runs the loads of `bench train`, and its counts guide the final build. Both
 //! builds must differ only in rustc's flags, or the names of their functions would not match.
 
+use super::architecture::Architecture;
 use super::system::{Result, at, cargo, files, output, remove, write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -17,8 +18,8 @@ pub struct Build {
     pub profile: Option<PathBuf>,
 }
 
-/// Builds with this profile, or else with a new one.
-pub fn build(given: Option<&Path>) -> Result<Build> {
+/// Builds with this profile, or else with a new one. Without a `toolchain`, the system's is used.
+pub fn build(given: Option<&Path>, toolchain: Option<Architecture>) -> Result<Build> {
     let profile = folder().join("raft-kv.profdata");
     if let Some(given) = given {
         let bytes = at(given, std::fs::read(given))?;
@@ -31,24 +32,30 @@ pub fn build(given: Option<&Path>) -> Result<Build> {
         if std::fs::read(&profile).ok().as_ref() != Some(&bytes) {
             write(&profile, bytes, 0o644)?;
         }
+    } else if toolchain.is_some_and(Architecture::is_foreign) {
+        eprintln!(
+            "building without a profile, because training needs a machine of that architecture"
+        );
+        return Ok(Build { binary: compile(toolchain, None)?, profile: None });
     } else if let Some(merger) = find_merger()? {
-        train(&merger, &profile)?;
+        train(toolchain, &merger, &profile)?;
     } else {
         eprintln!(
             "warning: building without a profile, so the binary is slower. To have one, run `rustup \
              component add llvm-tools`, or put the llvm-profdata of rustc's LLVM version on PATH"
         );
-        return Ok(Build { binary: compile(None)?, profile: None });
+        return Ok(Build { binary: compile(toolchain, None)?, profile: None });
     }
     eprintln!("building with the profile {}", profile.display());
-    let binary = compile(Some(format!("-Cprofile-use={}", profile.display())))?;
+    let binary = compile(toolchain, Some(format!("-Cprofile-use={}", profile.display())))?;
     Ok(Build { binary, profile: Some(profile) })
 }
 
-fn train(merger: &Path, profile: &Path) -> Result<()> {
+fn train(toolchain: Option<Architecture>, merger: &Path, profile: &Path) -> Result<()> {
     let counts = folder().join("counts");
     eprintln!("building with instrumentation");
-    let instrumented = compile(Some(format!("-Cprofile-generate={}", counts.display())))?;
+    let instrumented =
+        compile(toolchain, Some(format!("-Cprofile-generate={}", counts.display())))?;
     remove(&counts)?;
     let mut bench = cargo();
     bench
@@ -61,14 +68,17 @@ fn train(merger: &Path, profile: &Path) -> Result<()> {
 }
 
 /// Makes a release build with one more flag for rustc, and returns the binary's path.
-fn compile(flag: Option<String>) -> Result<PathBuf> {
+fn compile(toolchain: Option<Architecture>, flag: Option<String>) -> Result<PathBuf> {
     let given = std::env::var("RUSTFLAGS").unwrap_or_default();
     let flags: Vec<_> = given.split_whitespace().map(str::to_owned).chain(flag).collect();
-    let mut command = cargo();
+    let (mut command, target) = match toolchain {
+        Some(it) => (it.with_toolchain(cargo().get_program()), it.tuple()),
+        None => (cargo(), about_rustc("host: ")?),
+    };
     command.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
     // With a target, the flags do not apply to build scripts and macros.
     command.args(["build", "--release", "--locked", "--package=raft-kv", "--target"]);
-    command.arg(about_rustc("host: ")?).arg("--target-dir").arg(folder());
+    command.arg(target).arg("--target-dir").arg(folder());
     let messages = output(command.arg("--message-format=json-render-diagnostics"))?;
     let executable = |line: &str| {
         let message: serde_json::Value = serde_json::from_str(line).ok()?;

@@ -4,17 +4,16 @@ use super::system::{Result, at, cargo, files, output};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::process::Command;
 
 const FILE_PREFIXES: [&str; 4] = ["LICENSE", "LICENCE", "COPYING", "NOTICE"];
 
-/// Returns a list of the crates, then each distinct text below the crates that have it.
-pub fn of_dependencies() -> Result<String> {
+/// Returns a list of a target's crates, then each distinct text below the crates that have it.
+pub fn of_dependencies(target: &str) -> Result<String> {
     let tree = ["tree", "--locked", "--package=raft-kv", "--edges=normal,no-proc-macro"];
-    let tree = output(cargo().args(tree).args(["--prefix=none", "--color=never"]))?;
+    let tree =
+        output(cargo().args(tree).args(["--prefix=none", "--color=never", "--target", target]))?;
     let linked: BTreeSet<&str> = tree.lines().map(|line| line.trim_end_matches(" (*)")).collect();
-    let host = output(Command::new("rustc").arg("--print=host-tuple").current_dir(xtask::root()))?;
-    let metadata = ["metadata", "--locked", "--format-version=1", "--filter-platform", host.trim()];
+    let metadata = ["metadata", "--locked", "--format-version=1", "--filter-platform", target];
     let metadata: Value = serde_json::from_str(&output(cargo().args(metadata))?)?;
     let mut document = String::from(
         "The binary contains the Rust standard library (MIT OR Apache-2.0) and these crates:\n\n",

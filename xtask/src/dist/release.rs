@@ -1,5 +1,6 @@
 //! The version and the time of the packages.
 
+use super::architecture::Architecture;
 use super::system::{Result, output};
 use std::path::Path;
 use std::process::Command;
@@ -14,8 +15,8 @@ pub struct Release {
 
 impl Release {
     /// Reads the binary's version and commit. The time is `SOURCE_DATE_EPOCH`, or else the commit's.
-    pub fn of(binary: &Path) -> Result<Release> {
-        let text = output(Command::new(binary).arg("--version"))?;
+    pub fn of(binary: &Path, architecture: Architecture) -> Result<Release> {
+        let text = output(architecture.run(binary).arg("--version"))?;
         let field = |prefix| text.lines().find_map(|line| line.strip_prefix(prefix));
         let number = field("raft-kv ")
             .ok_or_else(|| format!("{} is not a raft-kv binary", binary.display()))?;
