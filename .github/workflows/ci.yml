@@ -10,7 +10,7 @@ permissions:
 
 env:
   # Overrides rust-toolchain.toml, because warnings are errors and each release of Rust adds lints.
-  # Raise it in both workflows, together with the fixes.
+  # Raise it in all workflows, together with the fixes.
   RUSTUP_TOOLCHAIN: 1.95.0
 
 jobs:

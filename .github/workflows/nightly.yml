@@ -10,7 +10,7 @@ permissions:
 
 env:
   # Overrides rust-toolchain.toml, because warnings are errors and each release of Rust adds lints.
-  # Raise it in both workflows, together with the fixes.
+  # Raise it in all workflows, together with the fixes.
   RUSTUP_TOOLCHAIN: 1.95.0
 
 jobs:
@@ -23,14 +23,13 @@ jobs:
       matrix:
         part: [sim, consensus, models, faults, conformance, drills, planted, fuzz, upgrade, snapshots,
           following, backup, clients, patroni, kubernetes, chart, image, packages, guided, console,
-          monitoring, etcd-common, etcd-e2e, space, large, release, bench, deps]
+          monitoring, etcd-common, etcd-e2e, space, large, release, bench, deps, arm64]
     steps:
       - uses: actions/checkout@v7
         with:
           # The upgrade part builds earlier releases from the history.
           fetch-depth: 0
-      - if: contains(fromJSON('["kubernetes", "chart", "monitoring", "backup"]'), matrix.part)
-        uses: mamba-org/setup-micromamba@v3
+      - uses: mamba-org/setup-micromamba@v3
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component rustfmt,clippy
       - run: sudo --preserve-env=RUSTUP_TOOLCHAIN env "PATH=$PATH" "HOME=$HOME" .ci/nightly ${{ matrix.part }}
       - if: failure()
