@@ -48,6 +48,9 @@ pub enum Command {
     CheckBackup {
         /// Archive to check; the last directory of a path is created
         url: String,
+        /// Also fail if a cluster has written to the archive
+        #[arg(long)]
+        unused: bool,
     },
 }
 
@@ -86,7 +89,9 @@ pub fn run(command: Command, global: &cli::Global) -> ExitCode {
         Command::App(options) => application::run(&options),
         Command::Member { member, replace, directory } => add(&directory, member, replace),
         Command::Renew { force, directory } => renew(&directory, force),
-        Command::CheckBackup { url } => install::check_backup(&url).map(|()| String::new()),
+        Command::CheckBackup { url, unused } => {
+            install::check_backup(&url, unused).map(|()| String::new())
+        }
     };
     match report.and_then(crate::backup::print) {
         Ok(()) => ExitCode::SUCCESS,

@@ -71,7 +71,7 @@ pub fn run(options: &Options) -> Result<String, String> {
 }
 
 /// Checks that this process can write to an archive. Creates its last directory, as a member does.
-pub fn check_backup(url: &str) -> Result<(), String> {
+pub fn check_backup(url: &str, must_be_unused: bool) -> Result<(), String> {
     let location = plan::location(url)?;
     let failed = |error: io::Error| format!("cannot write to {location}: {error}");
     if let Some(directory) = location.directory() {
@@ -81,7 +81,11 @@ pub fn check_backup(url: &str) -> Result<(), String> {
         }
     }
     crate::backup::block_on(async {
-        Archive::open(&location).map_err(failed)?.check_access().await.map_err(failed)
+        let archive = Archive::open(&location).map_err(failed)?;
+        if must_be_unused && !archive.histories().await.map_err(failed)?.is_empty() {
+            return Err(format!("{location} already holds a backup"));
+        }
+        archive.check_access().await.map_err(failed)
     })
 }
 
@@ -104,7 +108,14 @@ impl Installation<'_> {
         if has_new_settings {
             self.check_archive()?;
         }
+        if matches!(start, Start::Found(_)) {
+            self.check_archive_is_unused()?;
+        }
 
+        // An interrupted first installation may have left the data to root.
+        if matches!(start, Start::Resume) && !is_installed {
+            self.own_data_dir()?;
+        }
         let outcome = self.prepare_data(&start)?;
         for (path, text) in &wanted {
             files::write(path, text, machine.readers())?;
@@ -202,6 +213,19 @@ impl Installation<'_> {
         Err("the member could not write its backup, so nothing was installed. Mount the directory \
              and let the user raft-kv write to it, or correct the URL or the credentials with \
              `raft-kv setup cluster --force`"
+            .to_owned())
+    }
+
+    /// A reinstalled machine looks like a new one, so only the archive shows that a cluster has run.
+    fn check_archive_is_unused(&self) -> Result<(), String> {
+        let Some(url) = &self.bundle.plan.backup_url else { return Ok(()) };
+        let arguments = ["setup", "check-backup", "--unused", url.as_str()];
+        if self.run_as_service(&arguments.map(str::to_owned))? {
+            return Ok(());
+        }
+        Err("the member would found an empty cluster, so nothing was installed. Start the other \
+             members and retry, or add --restore if they are lost. Give a new cluster its own \
+             --backup-url with `raft-kv setup cluster --force`"
             .to_owned())
     }
 

@@ -59,25 +59,29 @@ impl Start {
             .map_err(|error| format!("cannot read {path}: {error}; run `raft-kv doctor` on it"))?;
         if let Some(stored) = stored {
             return match other_owner(&stored, bundle, is_installed) {
-                None => Ok(Start::Resume),
+                None => refuse_second_cluster(bundle, &stored, data_dir).map(|()| Start::Resume),
                 Some(owner) => Err(format!(
                     "{path} holds the data of {owner}; use the right bundle, or stop the member \
                      and move the directory away"
                 )),
             };
         }
+        let may_found = bundle.member.is_founder
+            && !is_installed
+            && !bundle.peers().into_iter().any(|peer| has_had_leader(bundle, peer));
         match running_members(bundle) {
             Ok(names) => Ok(Start::Join(
                 bundle.member.replaces.iter().find(|it| names.contains(it)).cloned(),
             )),
-            Err(_) if bundle.member.is_founder && !is_installed => {
+            Err(_) if may_found => {
                 refuse_foreign_peers(bundle)?;
                 let flags = target_flags(bundle, data_dir, &bundle.plan.founders);
                 Ok(Start::Found(Box::new(RestoreTarget::new(flags)?)))
             }
             Err(faults) => Err(format!(
-                "{path} has no data, and there is no cluster to join; start the other members, or \
-                 add --restore if all of them are lost{faults}"
+                "{path} has no data, and there is no cluster to join; start a majority of the \
+                 members. If that is lost, see docs/recovery.md, or add --restore. If the cluster \
+                 has never run, repeat `raft-kv setup cluster` with another --dir{faults}"
             )),
         }
     }
@@ -121,31 +125,69 @@ fn other_owner(stored: &Cluster, bundle: &Bundle, is_installed: bool) -> Option<
     if !has_token && !is_installed {
         return Some("another cluster".to_owned());
     }
+    if stored.known.is_gone(stored.own.into()) {
+        return Some("a removed member".to_owned());
+    }
     let name = &stored.known.get(stored.own.into())?.name;
     (!name.is_empty() && *name != bundle.member.name).then(|| format!("the member {name}"))
 }
 
-/// Returns the names in the list of the first peer that responds, or a line for each peer.
+/// Fails if a peer serves another cluster than the stored one, as it does after a restore. Members
+/// that kept their data could otherwise form a majority of the old cluster beside it.
+fn refuse_second_cluster(bundle: &Bundle, stored: &Cluster, data_dir: &Path) -> Result<(), String> {
+    for peer in bundle.peers() {
+        if served_cluster(bundle, peer).is_ok_and(|(id, _)| id != stored.id) {
+            return Err(format!(
+                "{} serves another cluster than the one in {}, as after a restore; stop each \
+                 member that has data from before the restore, and move its directory away",
+                peer.name,
+                data_dir.display()
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the names in the list of the first peer that has a quorum, or a line for each peer.
 fn running_members(bundle: &Bundle) -> Result<Vec<String>, String> {
     let mut faults = String::new();
     for peer in bundle.peers() {
-        let (url, mut names) = (peer.client_url(), Vec::new());
-        if connect(&peer.host, peer.port).is_none() {
-            faults += &format!("\n  {url}: cannot connect");
-            continue;
-        }
-        let listed = crate::backup::block_on(async {
-            let client = bundle::client(&url, &bundle.ca, &bundle.pair, PROBE_TIMEOUT)?;
-            let list = client.member_list(false).await.map_err(|error| error.to_string())?;
-            names.extend(list.members.into_iter().map(|member| member.name));
-            Ok(())
-        });
-        match listed {
-            Ok(()) => return Ok(names),
-            Err(error) => faults += &format!("\n  {url}: {error}"),
+        match served_cluster(bundle, peer) {
+            Ok((_, names)) => return Ok(names),
+            Err(error) => faults += &format!("\n  {}: {error}", peer.client_url()),
         }
     }
     Err(faults)
+}
+
+/// Returns the ID and the members' names of a peer's cluster. Needs a quorum, as a join does.
+fn served_cluster(bundle: &Bundle, peer: &Member) -> Result<(Id, Vec<String>), String> {
+    connect(&peer.host, peer.port).ok_or("cannot connect")?;
+    let (mut id, mut names) = (Id::default(), Vec::new());
+    crate::backup::block_on(async {
+        let client = bundle::client(&peer.client_url(), &bundle.ca, &bundle.pair, PROBE_TIMEOUT)?;
+        let list = client.member_list(true).await.map_err(|error| error.to_string())?;
+        id = Id(list.header.map_or(0, |header| header.cluster_id));
+        names.extend(list.members.into_iter().map(|member| member.name));
+        Ok(())
+    })?;
+    Ok((id, names))
+}
+
+/// Returns whether a peer reports that the cluster has had a leader. It uses the peer port, which
+/// responds without a majority.
+fn has_had_leader(bundle: &Bundle, peer: &Member) -> bool {
+    if connect(&peer.host, peer.peer_port()).is_none() {
+        return false;
+    }
+    let mut is_any_admitted = false;
+    let probed = crate::backup::block_on(async {
+        let client = bundle::client(&peer.peer_url(), &bundle.ca, &bundle.pair, PROBE_TIMEOUT)?;
+        let status = client.member_status().await.map_err(|error| error.to_string())?;
+        is_any_admitted = status.members.iter().any(|member| !member.is_unseen);
+        Ok(())
+    });
+    probed.is_ok() && is_any_admitted
 }
 
 /// Fails if another cluster runs at a peer's address. Only the peer port can show that, because

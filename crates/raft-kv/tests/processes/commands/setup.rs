@@ -113,10 +113,26 @@ fn installed_cluster_authenticates_from_its_start_grows_and_is_restored() {
     site.install("m1", "--force --restore", false, "not empty");
     fs::remove_dir_all(site.path("m1/var")).unwrap();
     site.install("m1", "--force", false, "no cluster to join");
+    site.setup("install raft-kv-cluster/m1.bundle --root new", false, "already holds a backup");
     site.install("m1", "--force --restore", true, "authentication is on");
     let _restored = site.start("m1");
     site.wait_for("m1");
     assert_prints(&site.client(app, "get /shop/greeting"), true, &["hello"]);
+    site.install("m2", "--force", false, "m1 serves another cluster");
+}
+
+#[test]
+fn reinstalled_founder_is_refused_beside_a_survivor_without_quorum() {
+    let site = Site::new();
+    site.setup(&format!("cluster {} {}", member("m1"), member("m2")), true, "m1.bundle");
+    site.install("m1", "", true, "founds");
+    site.install("m2", "", true, "founds");
+    let (_survivor, lost) = (site.start("m1"), site.start("m2"));
+    site.wait_for("m1");
+    site.wait_for("m2");
+    drop(lost);
+    site.setup("install raft-kv-cluster/m2.bundle --root new", false, "no cluster to join");
+    assert!(!site.path("new").exists());
 }
 
 #[test]
