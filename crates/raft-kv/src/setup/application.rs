@@ -18,7 +18,7 @@ pub struct Options {
     /// Prefix of the keys that it may read and write [default: /NAME/]
     #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     prefix: Option<String>,
-    /// Add the prefix to an existing user or role, which keeps its other rights
+    /// Accept a prefix that overlaps another role's keys, or a user or role with other rights
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -74,7 +74,28 @@ async fn create_user(client: &Client, options: &Options, prefix: &str) -> Result
              too; choose another name, or add --force"
         ));
     }
+    let is_granted = rights.permissions.iter().flatten().any(|permission| *permission == wanted);
+    if !is_granted && !options.force {
+        for role in client.role_list().await.map_err(failed)?.roles {
+            let granted = client.role_get(&role).await.map_err(failed)?.perm;
+            if role != "root" && granted.iter().any(|it| overlaps(it, &wanted)) {
+                return Err(format!(
+                    "the prefix {prefix:?} overlaps the keys of the role {role}; choose another \
+                     --prefix, or add --force to share them"
+                ));
+            }
+        }
+    }
     rights.complete(client, name, wanted).await.map_err(failed)
+}
+
+fn overlaps(first: &Permission, second: &Permission) -> bool {
+    let has_start = |range: &Permission, other: &Permission| match &range.range_end[..] {
+        [] => range.key == other.key,
+        [0] => range.key <= other.key,
+        _ => range.key <= other.key && other.key < range.range_end,
+    };
+    has_start(first, second) || has_start(second, first)
 }
 
 impl Rights {
