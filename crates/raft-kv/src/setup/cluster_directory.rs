@@ -92,9 +92,14 @@ impl ClusterDirectory {
         if text.is_empty() { format!("{} is up to date.\n", self.dir.display()) } else { text }
     }
 
-    /// Returns the CA's certificate.
+    /// Returns the CA's certificate. Checks it against the key, unless that is stored elsewhere.
     pub fn ca(&self) -> Result<String, String> {
-        files::read(&self.dir.join("ca.crt"))
+        let certificate = files::read(&self.dir.join("ca.crt"))?;
+        if let Some(key) = files::read_if_present(&self.dir.join("ca.key"))? {
+            Authority::load(&Pair { certificate: certificate.clone(), key })
+                .map_err(|why| format!("{why}; put a valid CA into {}", self.dir.display()))?;
+        }
+        Ok(certificate)
     }
 
     /// Returns a user's certificate and key, which are new unless the directory has them.

@@ -94,6 +94,7 @@ impl Installation<'_> {
         let Installation { options, bundle, machine, .. } = self;
         let is_installed = self.check_identity()?;
         self.check_addresses(!is_installed || options.restore)?;
+        self.check_backup_keys()?;
         let wanted = self.files()?;
         let drop_in = machine.drop_in(bundle.plan.backup_directory()?.as_deref())?;
         let mut all = wanted.iter().chain(&drop_in);
@@ -104,6 +105,8 @@ impl Installation<'_> {
         }
         let start = Start::choose(bundle, &machine.data_dir, is_installed, options.restore)?;
         let has_new_settings = !files::has(&machine.folder.join("member.env"), &self.settings);
+        let key_path = machine.folder.join("backup.key");
+        let has_new_key = bundle.backup_key.as_ref().is_some_and(|key| !files::has(&key_path, key));
         // An outage of the archive must not prevent the renewal of a certificate.
         if has_new_settings {
             self.check_archive()?;
@@ -125,7 +128,7 @@ impl Installation<'_> {
         }
         let (name, folder) = (&bundle.member.name, machine.folder.display());
         let mut report = format!("Installed {name} in {folder}; it {outcome}.\n");
-        if has_new_settings && machine.is_serving() {
+        if (has_new_settings || has_new_key) && machine.is_serving() {
             report += "The changed settings apply after `systemctl restart raft-kv`.\n";
         }
         // The first founder cannot serve before the next one is installed.
@@ -147,7 +150,11 @@ impl Installation<'_> {
             ));
         }
         let overrides = settings::parse(&self.overrides);
-        if let Some((name, _)) = overrides.iter().find(|(name, _)| RESERVED.contains(name)) {
+        let conflict = overrides.iter().find(|(name, value)| {
+            let is_address = name.ends_with("_PEER_URLS") || name.ends_with("_CLIENT_URLS");
+            RESERVED.contains(name) || (is_address && value.contains("http://"))
+        });
+        if let Some((name, _)) = conflict {
             return Err(format!(
                 "{} sets {name}, which would override the bundle; remove the settings of the \
                  earlier member from it",
@@ -186,6 +193,23 @@ impl Installation<'_> {
                     format!("cannot listen on port {port} of {host}: {error}; stop its process")
                 })?;
             }
+        }
+        Ok(())
+    }
+
+    /// Refuses to drop an installed key, because a rotation on the members may have no other copy.
+    fn check_backup_keys(&self) -> Result<(), String> {
+        let Some(wanted) = &self.bundle.backup_key else { return Ok(()) };
+        let path = self.machine.folder.join("backup.key");
+        let present = files::read_if_present(&path)?.unwrap_or_default();
+        let mut words = present.split(|it: char| !it.is_ascii_alphanumeric() && it != '-');
+        if words.any(|word| word.starts_with("AGE-SECRET-KEY") && !wanted.contains(word)) {
+            return Err(format!(
+                "{} has a key that the bundle lacks, and the archive may need it; add it to \
+                 backup.key beside cluster.json and run `raft-kv setup renew`, or move the file \
+                 away if the key is retired",
+                path.display()
+            ));
         }
         Ok(())
     }

@@ -166,6 +166,26 @@ fn repeated_steps_change_nothing_and_renewed_bundles_need_force() {
 }
 
 #[test]
+fn edited_files_that_would_lose_a_key_or_tls_are_refused() {
+    let (site, key) = (Site::new(), "m1/etc/raft-kv/member/backup.key");
+    let backup = format!("--backup-url=file://{}", site.path("archive").display());
+    site.setup(&format!("cluster {} {backup}", member("m1")), true, "m1.bundle");
+    site.install("m1", "", true, "founds");
+    let rotated = format!("{}{}", archive::Keys::generate().unwrap().1, site.read(key));
+    fs::write(site.path(key), &rotated).unwrap();
+    site.install("m1", "--force", false, "a key that the bundle lacks");
+    fs::write(site.path("raft-kv-cluster/backup.key"), &rotated).unwrap();
+    site.setup("renew", true, "m1.bundle");
+    site.install("m1", "", true, "keeps its data");
+
+    let plain = "ETCD_LISTEN_PEER_URLS=http://127.0.0.1:2380";
+    fs::write(site.path("m1/etc/raft-kv/raft-kv.env"), plain).unwrap();
+    site.install("m1", "--force", false, "sets ETCD_LISTEN_PEER_URLS");
+    fs::write(site.path("raft-kv-cluster/ca.crt"), "").unwrap();
+    site.setup("renew", false, "put a valid CA");
+}
+
+#[test]
 fn wrong_arguments_and_bundles_are_refused_without_changes() {
     let (site, m1) = (Site::new(), member("m1"));
     site.setup("cluster m1=127.0.0.1 m2=127.0.0.1", false, "the same address");
