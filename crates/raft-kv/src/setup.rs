@@ -137,9 +137,10 @@ fn read_credentials(path: &Path) -> Result<String, String> {
     let is_valid = |name: &str| {
         name.starts_with("AWS_") && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_')
     };
-    if variables.is_empty() || !variables.iter().all(|it| is_valid(it.0) && !it.1.is_empty()) {
+    let is_plain = |value: &str| !value.is_empty() && !value.contains(" #");
+    if variables.is_empty() || !variables.iter().all(|it| is_valid(it.0) && is_plain(it.1)) {
         return Err(format!(
-            "{} must have only lines such as AWS_ACCESS_KEY_ID=value",
+            "{} must have only lines such as AWS_ACCESS_KEY_ID=value, with no comment after a value",
             path.display()
         ));
     }

@@ -29,7 +29,7 @@ impl Readers {
     }
 }
 
-/// Reads a file without its byte order mark and carriage returns.
+/// Reads a file without its byte order mark, and with Unix line endings.
 pub fn read(path: &Path) -> Result<String, String> {
     read_if_present(path)?
         .ok_or_else(|| format!("{} is missing; check the path, or put it back", path.display()))
@@ -38,7 +38,7 @@ pub fn read(path: &Path) -> Result<String, String> {
 pub fn read_if_present(path: &Path) -> Result<Option<String>, String> {
     let mut text = String::new();
     match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text)) {
-        Ok(_) => Ok(Some(text.replace(['\u{feff}', '\r'], ""))),
+        Ok(_) => Ok(Some(text.replace('\u{feff}', "").replace("\r\n", "\n").replace('\r', "\n"))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(format!("cannot read {}: {error}", path.display())),
     }

@@ -119,7 +119,7 @@ impl Plan {
             token: text(&value["token"])?,
             founders: text(&value["founders"])?,
             members: members.collect::<Option<_>>()?,
-            backup_url: text(&value["backup_url"]),
+            backup_url: text(value.get("backup_url")?),
             backup_credentials: text(&value["backup_credentials"])?,
         })
     }
@@ -133,6 +133,9 @@ impl Plan {
                     "would listen at the same address; choose another one"
                 } else if first.is_loopback() != second.is_loopback() {
                     "cannot reach each other; replace the loopback address"
+                } else if !first.is_loopback() && first.has_other_family_than(second) {
+                    // A peer must dial from the address in its certificate.
+                    "cannot reach each other; use only IPv4 or only IPv6"
                 } else {
                     continue;
                 };
@@ -189,6 +192,11 @@ impl Member {
             // A machine often resolves its own name to a loopback address.
             _ => vec!["0.0.0.0"],
         }
+    }
+
+    fn has_other_family_than(&self, other: &Member) -> bool {
+        let is_ipv4 = |host: &str| host.parse::<IpAddr>().ok().map(|it| it.is_ipv4());
+        is_ipv4(&self.host).zip(is_ipv4(&other.host)).is_some_and(|(own, other)| own != other)
     }
 
     fn is_loopback(&self) -> bool {

@@ -190,8 +190,12 @@ fn wrong_arguments_and_bundles_are_refused_without_changes() {
     let (site, m1) = (Site::new(), member("m1"));
     site.setup("cluster m1=127.0.0.1 m2=127.0.0.1", false, "the same address");
     site.setup(&format!("cluster {m1} --backup-url /mnt"), false, "invalid backup URL");
+    site.setup("cluster m1=10.0.0.1 m2=fd00::2", false, "only IPv4 or only IPv6");
     site.setup("renew", false, "set --dir");
     assert_eq!(fs::read_dir(site.0.path()).unwrap().count(), 0);
+    fs::write(site.path("aws"), "AWS_ACCESS_KEY_ID=a # old\n").unwrap();
+    let backup = "--backup-url file:///mnt/a --backup-credentials aws";
+    site.setup(&format!("cluster {m1} {backup}"), false, "no comment after");
 
     site.setup(&format!("cluster {m1}"), true, "m1.bundle");
     site.setup(&format!("cluster {m1} --backup-url file:///mnt/a"), false, "add --force");
