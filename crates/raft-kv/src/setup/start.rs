@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::authpb::{Role, User, UserAddOptions};
+use proto::etcdserverpb::MemberListResponse;
 use replica::{Auth, Dataset, EtcdAuth};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -59,7 +60,7 @@ impl Start {
             .map_err(|error| format!("cannot read {path}: {error}; run `raft-kv doctor` on it"))?;
         if let Some(stored) = stored {
             return match other_owner(&stored, bundle, is_installed) {
-                None => refuse_second_cluster(bundle, &stored, data_dir).map(|()| Start::Resume),
+                None => refuse_outdated_data(bundle, &stored, data_dir).map(|()| Start::Resume),
                 Some(owner) => Err(format!(
                     "{path} holds the data of {owner}; use the right bundle, or stop the member \
                      and move the directory away"
@@ -125,22 +126,28 @@ fn other_owner(stored: &Cluster, bundle: &Bundle, is_installed: bool) -> Option<
     if !has_token && !is_installed {
         return Some("another cluster".to_owned());
     }
-    if stored.known.is_gone(stored.own.into()) {
-        return Some("a removed member".to_owned());
-    }
     let name = &stored.known.get(stored.own.into())?.name;
     (!name.is_empty() && *name != bundle.member.name).then(|| format!("the member {name}"))
 }
 
 /// Fails if a peer serves another cluster than the stored one, as it does after a restore. Members
 /// that kept their data could otherwise form a majority of the old cluster beside it.
-fn refuse_second_cluster(bundle: &Bundle, stored: &Cluster, data_dir: &Path) -> Result<(), String> {
+/// Also fails if the cluster has removed this member, which its own files may not show.
+fn refuse_outdated_data(bundle: &Bundle, stored: &Cluster, data_dir: &Path) -> Result<(), String> {
     for peer in bundle.peers() {
-        if served_cluster(bundle, peer).is_ok_and(|(id, _)| id != stored.id) {
+        let Ok(list) = member_list(bundle, peer) else { continue };
+        if list.header.as_ref().is_some_and(|header| header.cluster_id != stored.id.0) {
             return Err(format!(
                 "{} serves another cluster than the one in {}, as after a restore; stop each \
                  member that has data from before the restore, and move its directory away",
                 peer.name,
+                data_dir.display()
+            ));
+        }
+        if !list.members.iter().any(|member| member.id == stored.own.0) {
+            return Err(format!(
+                "{} holds the data of a removed member; to add this machine again, move the \
+                 directory away, and use a bundle of `raft-kv setup member`",
                 data_dir.display()
             ));
         }
@@ -152,26 +159,24 @@ fn refuse_second_cluster(bundle: &Bundle, stored: &Cluster, data_dir: &Path) -> 
 fn running_members(bundle: &Bundle) -> Result<Vec<String>, String> {
     let mut faults = String::new();
     for peer in bundle.peers() {
-        match served_cluster(bundle, peer) {
-            Ok((_, names)) => return Ok(names),
+        match member_list(bundle, peer) {
+            Ok(list) => return Ok(list.members.into_iter().map(|it| it.name).collect()),
             Err(error) => faults += &format!("\n  {}: {error}", peer.client_url()),
         }
     }
     Err(faults)
 }
 
-/// Returns the ID and the members' names of a peer's cluster. Needs a quorum, as a join does.
-fn served_cluster(bundle: &Bundle, peer: &Member) -> Result<(Id, Vec<String>), String> {
+/// Returns a peer's list of members. Needs a quorum, as a join does.
+fn member_list(bundle: &Bundle, peer: &Member) -> Result<MemberListResponse, String> {
     connect(&peer.host, peer.port).ok_or("cannot connect")?;
-    let (mut id, mut names) = (Id::default(), Vec::new());
+    let mut list = MemberListResponse::default();
     crate::backup::block_on(async {
         let client = bundle::client(&peer.client_url(), &bundle.ca, &bundle.pair, PROBE_TIMEOUT)?;
-        let list = client.member_list(true).await.map_err(|error| error.to_string())?;
-        id = Id(list.header.map_or(0, |header| header.cluster_id));
-        names.extend(list.members.into_iter().map(|member| member.name));
+        list = client.member_list(true).await.map_err(|error| error.to_string())?;
         Ok(())
     })?;
-    Ok((id, names))
+    Ok(list)
 }
 
 /// Returns whether a peer reports that the cluster has had a leader. It uses the peer port, which

@@ -111,6 +111,8 @@ fn installed_cluster_authenticates_from_its_start_grows_and_is_restored() {
     site.setup(&format!("member {} --replace m3", member("m4")), true, "m4.bundle");
     site.install("m4", "", true, "joins");
     assert_eq!(site.read("m4/etc/raft-kv/member/join.env"), "ETCD_REPLACE='m3'\n");
+    assert_prints(&site.client(admin, "member remove m3"), true, &["removed"]);
+    site.install("m3", "", false, "a removed member");
 
     drop(founders);
     site.install("m1", "--force --restore", false, "not empty");
