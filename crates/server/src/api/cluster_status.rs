@@ -5,12 +5,14 @@
 use super::access::authorize;
 use super::cluster_health::report;
 use super::row::{Rpc, Rule};
+use crate::base::fair_queue::Holder;
 use crate::node::health::{describe, describe_impairment};
 use crate::node::peers::calls::part_of;
 use crate::node::shared::Shared;
 use crate::rpc::auth::member_proof;
 use crate::rpc::call::{Call, Caller};
 use bytes::Bytes;
+use futures_util::FutureExt;
 use proto::status as pb;
 use raft::Index;
 use replica::{Action, Actor, Ailment, Impairment, Member, ReadState};
@@ -29,8 +31,9 @@ pub(super) const RPCS: &[Rpc] = &[
         &["raftkv/status/gather"],
         |service, caller, message, call| {
             let (service, actor) = (Arc::clone(service), caller.actor.clone());
+            let holder = call.budget.account.holder();
             call.answer_read_in_task(message, move |request: pb::GatherRequest| {
-                Arc::clone(&service).gather_status(actor.clone(), request.verify)
+                Arc::clone(&service).gather_status(actor.clone(), holder.clone(), request.verify)
             });
         },
     ),
@@ -63,20 +66,22 @@ impl Shared {
         if !member_proof::is_valid(self.published.load().cluster.auth.token_key(), &request.proof) {
             authorize(&self.published.load(), &actor, Action::Administer)?;
         }
-        self.own_part(request.activity).await
+        self.own_part(Holder::default(), request.activity).await
     }
 
     async fn gather_status(
         self: Arc<Self>,
         actor: Actor,
+        holder: Holder,
         verify: bool,
     ) -> Result<pb::GatherResponse, Status> {
         let test = async { if verify { self.test_cluster(None).await } else { Index(0) } };
-        let others = self.membership.parts(Box::pin(self.parts_of_others(None)));
+        let service = Arc::clone(&self);
+        let others = self.membership.parts(move || service.parts_of_others(None).boxed());
         let (since, others) = tokio::join!(test, others);
+        let own = Arc::clone(&self).own_part(holder, None).await?;
         let mut response = pb::GatherResponse::default();
-        response.members.push(Arc::clone(&self).own_part(None).await?);
-        response.members.extend(others);
+        response.members = [own].into_iter().chain(others.iter().cloned()).collect();
 
         let state = self.published.load();
         response.has_failed_test = since == Index(u64::MAX);
@@ -109,15 +114,18 @@ impl Shared {
         request: pb::ActivityRequest,
     ) -> Result<pb::ActivityResponse, Status> {
         let _turn = self.membership.turn_for_activity().await;
-        let own = Arc::clone(&self).own_part(Some(request));
-        let (own, others) = tokio::join!(own, self.parts_of_others(Some(request)));
+        let own = Arc::clone(&self).own_part(Holder::default(), Some(request));
+        let (own, others) = tokio::join!(own, Arc::clone(&self).parts_of_others(Some(request)));
         let mut response = pb::ActivityResponse::default();
         response.members.push(own?);
         response.members.extend(others);
         Ok(response)
     }
 
-    async fn parts_of_others(&self, activity: Option<pb::ActivityRequest>) -> Vec<pb::MemberPart> {
+    async fn parts_of_others(
+        self: Arc<Self>,
+        activity: Option<pb::ActivityRequest>,
+    ) -> Vec<pb::MemberPart> {
         let mut request = pb::PartRequest::default();
         request.activity = activity;
         request.proof = member_proof::of(self.published.load().cluster.auth.token_key());

@@ -15,9 +15,11 @@ use std::sync::Arc;
 use tonic::Status;
 
 impl Shared {
-    /// Returns the part with everything that an administrator may see.
+    /// Returns the part with everything that an administrator may see. `holder` waits for the
+    /// reader threads, so that a flood by one user delays neither other users nor the peers.
     pub(super) async fn own_part(
         self: Arc<Self>,
+        holder: Holder,
         activity: Option<pb::ActivityRequest>,
     ) -> Result<pb::MemberPart, Status> {
         let mut part = pb::MemberPart::default();
@@ -25,7 +27,7 @@ impl Shared {
             None => {
                 let service = Arc::clone(&self);
                 let read = move |_: &dyn Fn() -> bool| service.state_part();
-                part = self.resources.readers.run(Holder::default(), Length::Medium, read).await;
+                part = self.resources.readers.run(holder, Length::Medium, read).await;
             }
             Some(0) => {
                 let (events, slow_requests) = (logging::recent_lines(), self.calls.slow.recent());

@@ -5,8 +5,12 @@ use futures_util::future::BoxFuture;
 use proto::members::StatusResponse;
 use proto::status::MemberPart;
 use replica::Members;
+use std::sync::Arc;
 use std::time::Instant;
-use tokio::sync::{Mutex, MutexGuard, Semaphore, SemaphorePermit, watch};
+use tokio::sync::{Mutex, MutexGuard, Semaphore, SemaphorePermit, oneshot, watch};
+
+/// The parts of the other members. Pending calls share them, because no budget counts them.
+type Parts = Arc<Vec<MemberPart>>;
 
 /// This member's view of the others. The locks are held across awaits, by one call at a time.
 pub struct Membership {
@@ -15,7 +19,7 @@ pub struct Membership {
     /// The last status of all members, and when they were asked.
     status: Mutex<Option<(Instant, StatusResponse)>>,
     /// The last parts of the other members, and when they were complete.
-    parts: Mutex<Option<(Instant, Vec<MemberPart>)>>,
+    parts: Arc<Mutex<Option<(Instant, Parts)>>>,
     activity: Semaphore,
 }
 
@@ -26,7 +30,7 @@ impl Membership {
             known: watch::Sender::new(known),
             change: Mutex::default(),
             status: Mutex::default(),
-            parts: Mutex::default(),
+            parts: Arc::default(),
             activity: Semaphore::new(ACTIVITY_CALLS_MAX),
         }
     }
@@ -52,14 +56,24 @@ impl Membership {
     }
 
     /// Returns recent parts of the other members. A call waits for one collection at most.
-    pub async fn parts(&self, collect: BoxFuture<'_, Vec<MemberPart>>) -> Vec<MemberPart> {
+    ///
+    /// A collection outlives its call. Otherwise each cancelled call would connect to every peer.
+    pub async fn parts(
+        &self,
+        collect: impl FnOnce() -> BoxFuture<'static, Vec<MemberPart>>,
+    ) -> Parts {
         let called = Instant::now();
-        let mut last = self.parts.lock().await;
+        let mut last = Arc::clone(&self.parts).lock_owned().await;
         if let Some((_, parts)) = last.as_ref().filter(|(at, _)| *at + PARTS_AGE_MAX >= called) {
-            return parts.clone();
+            return Arc::clone(parts);
         }
-        let parts = collect.await;
-        last.insert((Instant::now(), parts)).1.clone()
+        let (collection, (done, result)) = (collect(), oneshot::channel::<Parts>());
+        tasks::spawn(async move {
+            let parts = Arc::new(collection.await);
+            *last = Some((Instant::now(), Arc::clone(&parts)));
+            let _ = done.send(parts);
+        });
+        result.await.unwrap_or_default()
     }
 
     /// Returns a status whose collection began after this call. All calls that have waited share one.
@@ -70,5 +84,22 @@ impl Membership {
             return status.clone();
         }
         last.insert((Instant::now(), collect.await)).1.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+    use std::future::ready;
+
+    #[test]
+    fn collection_of_a_cancelled_call_serves_the_next_call() {
+        tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
+            let membership = Membership::new(Members::default());
+            let cancelled = membership.parts(|| ready(vec![MemberPart::default()]).boxed());
+            assert!(cancelled.now_or_never().is_none());
+            assert_eq!(membership.parts(|| ready(Vec::new()).boxed()).await.len(), 1);
+        });
     }
 }

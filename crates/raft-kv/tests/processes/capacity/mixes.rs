@@ -106,7 +106,8 @@ fn calls(random: &mut SplitMix64) -> Vec<Call> {
         ("raftkv.backup.v1.Archive/Coverage", "raftkv/backup/coverage", none.clone()),
         ("raftkv.sharing.v1.Sharing/QuotaList", "raftkv/sharing/quota/list", none.clone()),
         ("raftkv.sharing.v1.Sharing/RatesList", "raftkv/sharing/rates/list", none.clone()),
-        ("raftkv.sharing.v1.Sharing/Holders", "raftkv/sharing/holders", none),
+        ("raftkv.sharing.v1.Sharing/Holders", "raftkv/sharing/holders", none.clone()),
+        ("raftkv.status.v1.ClusterStatus/Gather", "raftkv/status/gather", none),
     ]
 }
 
