@@ -2,6 +2,7 @@
 
 mod findings;
 mod output;
+mod own_certificate;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -19,7 +20,8 @@ use findings::Findings;
 pub fn status(global: &Global) -> ExitCode {
     let shown = crate::in_session_sharing(Some(Shared::Members), global, async |session| {
         let is_json = is_json(session.format)?;
-        let survey = survey::take(session).await?;
+        let mut survey = survey::take(session).await?;
+        survey.own_expiring = own_certificate::expiring(&global.security);
         let findings = Findings::of(&survey);
         session.print(if is_json {
             output::as_json(&survey, &findings)

@@ -45,6 +45,7 @@ impl Findings {
             findings.check_following(member);
             findings.check_certificates(member);
         }
+        findings.check_own_certificates(survey);
         findings.compare_settings(survey);
         findings.note_releases(survey);
         findings
@@ -207,8 +208,22 @@ impl Findings {
                 certificate.flag,
                 local_time(certificate.expiry_second.try_into().unwrap_or(0))
             );
-            let remedy = "Renew it and replace the file, which needs no restart";
+            let remedy = "Renew it (`raft-kv setup renew`, if setup made it) and replace the file, \
+                          which needs no restart";
             self.add("certificate", Some(member), &cause, remedy);
+        }
+    }
+
+    fn check_own_certificates(&mut self, survey: &Survey) {
+        for certificate in &survey.own_expiring {
+            let cause = format!(
+                "the certificate {:?} in this command's --cert ends at {}",
+                certificate.subject,
+                local_time(certificate.valid.1.try_into().unwrap_or(0))
+            );
+            let remedy = "Renew it (`raft-kv setup renew`, if setup made it), and check the \
+                          certificates of the other clients";
+            self.add("client_certificate", None, &cause, remedy);
         }
     }
 

@@ -16,6 +16,8 @@ use crate::session::Session;
 
 /// The time for a call at a member's advertised URL, which this machine may be unable to reach.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest time before its expiry at which a certificate is a problem.
+pub(super) const NOTICE_SECONDS_MAX: i64 = 30 * 24 * 3600;
 
 /// The cluster as one member sees it.
 #[derive(Default)]
@@ -29,6 +31,8 @@ pub(super) struct Survey {
     /// 0 if it is unknown.
     pub(super) feature_level: u32,
     pub(super) has_failed_test: bool,
+    /// The certificates of this client that are due for renewal.
+    pub(super) own_expiring: Vec<cert_path::Certificate>,
 }
 
 /// One member. Its part is empty if it has supplied none.
@@ -110,7 +114,15 @@ fn arrange(response: GatherResponse) -> Survey {
         members.push(Member { part: part_of(peer.id), peer });
     }
     members.sort_by(|one, other| one.peer.name.cmp(&other.peer.name));
-    Survey { health, overview, members, faults, feature_level, has_failed_test }
+    Survey {
+        health,
+        overview,
+        members,
+        faults,
+        feature_level,
+        has_failed_test,
+        own_expiring: Vec::new(),
+    }
 }
 
 /// Returns the verdicts and the own part of an older member, and marks the others to be called.
@@ -131,7 +143,7 @@ async fn older_part(client: &Client) -> Result<MemberPart, Error> {
     let (overview, mut part) = (client.overview().await?, MemberPart::default());
     (part.id, part.is_older) = (overview.header.unwrap_or_default().member_id, true);
     // The lifetimes are unknown, so the longest notice applies.
-    let due = (overview.now_milliseconds / 1000 + 30 * 24 * 3600).cast_signed();
+    let due = (overview.now_milliseconds / 1000).cast_signed() + NOTICE_SECONDS_MAX;
     part.expiring =
         overview.certificates.iter().filter(|it| it.expiry_second < due).cloned().collect();
     part.overview = Some(overview);

@@ -81,6 +81,14 @@ fn status_with_mutual_tls_names_the_certificate_and_the_flag_of_another_member()
             format!(" --cacert={folder}/ca.crt --cert={folder}/own.crt --key={folder}/own.key");
         let texts = [r#""kind":"certificate""#, r#"["m2"]"#, "--max-txn-ops differs", "7 at m2"];
         reports(&cluster.members[0], &flags, &texts).await;
+        let json = status(&cluster.members[0], &flags).await.to_string();
+        assert!(!json.contains("client_certificate"), "{json}");
+
+        let mut ending = fields("ending", 8);
+        ending.not_after = time::OffsetDateTime::now_utc() + time::Duration::DAY;
+        ca.sign(&ending).write(&cluster.members[0].folder.join("ending"));
+        let flags = flags.replace("/own.", "/ending.");
+        reports(&cluster.members[0], &flags, &["client_certificate", "CN=ending"]).await;
     });
 }
 
