@@ -46,6 +46,18 @@ test("row names the member's cause, and the summary follows the verdict", async 
   await see(memberRow(page, "m2"), "td", "no write for 5 s");
 });
 
+test("impairment and smaller quota of another member are shown", async (t) => {
+  const cluster = await Cluster.start(t, 3);
+  const [own, , other] = cluster.members;
+  await other.kill();
+  other.flags.push("--auto-compaction-retention=5h", "--quota-backend-bytes=64MiB");
+  other.start();
+  const page = await openConsole(t, own.url);
+  await see(page, ".health", "Impaired");
+  await see(page, ".notice.warn", /m3: its --auto-compaction.*Give all members the same flags/);
+  await see(page, ".stat", /Disk: .* of 64(\.0)? MiB/);
+});
+
 test("member of an older release supplies its verdicts and its own overview", async (t) => {
   const cluster = await Cluster.start(t, 3);
   const [own, ...others] = cluster.members;

@@ -22,3 +22,11 @@ export const toReport = (report) => ({
   summary: String(report.summary ?? ""),
   verdicts: repeated(report.members, toVerdict),
 });
+
+/** @param {Json} fault */
+export const toFault = (fault) => ({
+  memberId: String(fault.member_id),
+  name: String(fault.name),
+  cause: String(fault.cause ?? ""),
+  remedy: String(fault.remedy ?? ""),
+});

@@ -2,7 +2,7 @@
 
 import { fromBase64 } from "../lib/bytes.js";
 import { read } from "./endpoints.js";
-import { toReport } from "./health.js";
+import { toFault, toReport } from "./health.js";
 import { Code, hasCode, number, repeated } from "./http.js";
 import { toBudget } from "./sharing.js";
 
@@ -174,12 +174,13 @@ const having = (parts, field) => parts.filter((part) => part[field]);
 export async function gather(endpoint, signal) {
   /** @param {string} path */
   const call = (path) => endpoint.call(`raftkv/${path}`, {}, signal);
-  const { health, members } = await call("status/gather").catch(async (error) => {
+  const { health, members, faults } = await call("status/gather").catch(async (error) => {
     if (!hasCode(error, Code.NOT_FOUND)) throw error;
     const overview = await call("monitor/overview");
     return { health: await call("members/health"), members: [{ overview }] };
   });
-  return { report: toReport(health), all: having(members, "overview").map(toOverview) };
+  const all = having(members, "overview").map(toOverview);
+  return { report: toReport(health), faults: repeated(faults, toFault), all };
 }
 
 /** Returns the state of following another cluster. @param {AbortSignal} signal */

@@ -13,6 +13,13 @@ export function causeOf({ verdict }) {
   return peers ? `it does not reach ${peers}` : "";
 }
 
+/** Returns the faults that no verdict names, such as a slow disk or lost values. */
+export const impairments = () =>
+  gathered.faults.filter(
+    ({ memberId, name }) =>
+      !gathered.report.verdicts.some((it) => it.id === memberId && it.ailment === name),
+  );
+
 /** Returns the failures that the cluster tolerates now, and with all voters healthy. */
 export function tolerance() {
   const { toleratedFailures: failures, summary } = gathered.report;
@@ -43,6 +50,7 @@ export function health() {
   if (ailing.length) return { tone: "warn", label: `${ailing.length} of ${all.length} ${state}` };
   if (failures < failuresMax) return { tone: "warn", label: "Degraded" };
   if (ofLeader()?.backup.state === "FAILING") return { tone: "warn", label: "Backup fails" };
+  if (impairments().length) return { tone: "warn", label: "Impaired" };
   return { tone: "good", label: "Healthy" };
 }
 

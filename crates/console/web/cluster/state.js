@@ -60,5 +60,14 @@ export const ofLeader = () => members().find((member) => member.isLeader)?.overv
 /** Returns the running members that have supplied no overview, and that totals therefore lack. */
 export const unreported = () => members().filter((member) => member.isUp && !member.overview);
 
+/**
+ * Returns the smallest quota of a voter, which applies to the cluster; 0 if there is none.
+ * @param {"diskQuotaBytes" | "memoryQuotaBytes"} field
+ */
+export function smallestQuota(field) {
+  const quotas = members().flatMap((it) => (it.isVoter && it.overview?.[field]) || []);
+  return quotas.length ? Math.min(...quotas) : current()[field];
+}
+
 /** @param {string} id */
 export const memberName = (id) => members().find((member) => member.id === id)?.name ?? hexId(id);

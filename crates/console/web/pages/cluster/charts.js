@@ -1,7 +1,7 @@
 // The charts of the cluster's page.
 
 import { quantile, samples } from "../../cluster/samples.js";
-import { current, members } from "../../cluster/state.js";
+import { current, members, smallestQuota } from "../../cluster/state.js";
 import { latency, short, size } from "../../lib/format.js";
 import { sum } from "../../lib/lists.js";
 import { Chart } from "../../ui/chart.js";
@@ -29,7 +29,7 @@ export const createCharts = () => [
   chart("Store size", () => ({
     format: size,
     isBytes: true,
-    limit: limit("Disk quota", current().diskQuotaBytes),
+    limit: limit("Disk quota", smallestQuota("diskQuotaBytes")),
     series: [
       ofCluster("Keys and history", "color-0", (all) =>
         Math.max(...all.map((it) => it.storeBytes)),

@@ -1,7 +1,7 @@
 // The figures at the top of the cluster's page, and the problems that need an operator.
 
-import { tolerance } from "../../cluster/health.js";
-import { current, memberName, members, unreported } from "../../cluster/state.js";
+import { impairments, tolerance } from "../../cluster/health.js";
+import { current, memberName, members, smallestQuota, unreported } from "../../cluster/state.js";
 import { h } from "../../lib/dom.js";
 import { dateTime, hexId, integer, percent, plural, size, span } from "../../lib/format.js";
 import { sum } from "../../lib/lists.js";
@@ -42,10 +42,13 @@ export function problems() {
   const alarms = current().alarms.map(({ type, memberId, advice }) =>
     problem("bad", `${type} at ${memberName(memberId)}.`, advice),
   );
+  const faults = impairments().map(({ memberId, cause, remedy }) =>
+    problem("warn", `${memberName(memberId)}: ${cause}.`, remedy),
+  );
   const { failures, failuresMax, summary } = tolerance();
   // Every page reports a lost quorum.
   const isDegraded = failures >= 0 && failures < failuresMax;
-  return [isDegraded && problem("warn", "Degraded.", summary), alarms, backupProblems()];
+  return [isDegraded && problem("warn", "Degraded.", summary), alarms, faults, backupProblems()];
 }
 
 function toleranceStat() {
@@ -61,7 +64,9 @@ function toleranceStat() {
 }
 
 function storeStat() {
-  const { storeBytes, diskQuotaBytes, memoryBytes, memoryQuotaBytes } = current();
+  const { storeBytes, memoryBytes } = current();
+  const diskQuotaBytes = smallestQuota("diskQuotaBytes");
+  const memoryQuotaBytes = smallestQuota("memoryQuotaBytes");
   const quotas = [
     { name: "Disk", share: storeBytes / diskQuotaBytes, bytes: diskQuotaBytes },
     { name: "Memory", share: memoryBytes / memoryQuotaBytes, bytes: memoryQuotaBytes },
