@@ -21,6 +21,7 @@ use crate::network::links::{Link, Network};
 use crate::node::machine::Machine;
 use crate::node::nodes::Nodes;
 use crate::node::process::{Death, Process};
+use crate::phases::held_upgrade::HeldUpgrade;
 use crate::rng::{Rng, RngStream};
 use crate::scenario::{Micros, Scenario};
 use crate::trace::Trace;
@@ -42,6 +43,7 @@ pub struct Cluster {
     pub(crate) leasing: LeasingClients,
     pub(crate) auth: AuthClients,
     pub(crate) quota_rng: Rng,
+    pub(crate) upgrade: HeldUpgrade,
     pub(crate) faults: FaultInjector,
     pub(crate) oracle: Oracle,
     pub(crate) activity: Activity,
@@ -157,6 +159,7 @@ impl Cluster {
             leasing: LeasingClients::new(&scenario.load, rng(RngStream::Leasing)),
             auth: AuthClients::new(rng(RngStream::Auth)),
             quota_rng: rng(RngStream::Auth).fork(2),
+            upgrade: HeldUpgrade::default(),
             faults: FaultInjector::new(rng(RngStream::Faults)),
             oracle: Oracle::new(&scenario),
             activity: Activity::default(),

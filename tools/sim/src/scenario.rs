@@ -24,6 +24,8 @@ pub struct Scenario {
     pub has_priorities: bool,
     /// Whether the run has faults that last, in place of those that end.
     pub is_lasting: bool,
+    /// Whether the members begin with an older release, and are upgraded with `--hold-upgrade`.
+    pub holds_upgrade: bool,
     /// The time during which faults happen.
     pub fault_time: Micros,
     /// Members' clocks, limits and timeouts.
@@ -124,7 +126,14 @@ impl Scenario {
     pub fn of(seed: u64, overrides: &Overrides) -> Scenario {
         let (scenario, rng) =
             (Scenario::draw(seed, overrides), Rng::new(seed, RngStream::Scenario));
-        if overrides.is_lasting || rng.fork(1).one_in(8) { scenario.lasting() } else { scenario }
+        if overrides.is_lasting || rng.fork(1).one_in(8) {
+            return scenario.lasting();
+        }
+        // The checks of lost values assume the latest level, and the other two have their own phases.
+        let may_hold = !scenario.members.has_small_caches
+            && !scenario.has_priorities
+            && scenario.churn.is_none();
+        Scenario { holds_upgrade: may_hold && rng.fork(9).one_in(12), ..scenario }
     }
 
     /// Removes the faults that end, and the limits with which a slow disk could not keep up.
@@ -195,6 +204,7 @@ impl Scenario {
             churn,
             has_priorities,
             is_lasting: false,
+            holds_upgrade: false,
             fault_time,
             members,
             load,
@@ -336,7 +346,8 @@ impl fmt::Display for Scenario {
         write!(f, "{size} members{churn}, {clients} clients, {watching} that watch, ")?;
         let auth = if self.load.has_auth { "users and roles, " } else { "" };
         let quotas = if self.load.has_quotas { "quotas, " } else { "" };
-        write!(f, "{leasing} with leases, {auth}{quotas}{seconds:.1} s of ")?;
+        let upgrade = if self.holds_upgrade { "a held upgrade, " } else { "" };
+        write!(f, "{leasing} with leases, {auth}{quotas}{upgrade}{seconds:.1} s of ")?;
         let faults: Vec<String> = self.faults().map(|fault| fault.to_string()).collect();
         let faults = if faults.is_empty() { "no faults".to_owned() } else { faults.join(", ") };
         write!(f, "{faults}")

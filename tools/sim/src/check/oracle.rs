@@ -24,6 +24,7 @@
 //! | what was compacted is gone when a member says so | `check_swept` |
 //! | a time record names the revision after an earlier entry | `commit` |
 //! | no request takes effect twice | `commit` |
+//! | a held feature level rises only on request, and not beside an old member | `Cluster::check_held_level` |
 //! | a member says that its name is known when the log has it | `note_named` |
 //! | a message that claims something about a disk leaves when it is true | `check_claim` |
 //! | no lease expires early, and what is answered about one is true | `LeaseRecords` |

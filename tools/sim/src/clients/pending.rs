@@ -60,6 +60,8 @@ pub(crate) enum Purpose {
     MemberChange,
     /// A change of users or roles.
     AuthChange,
+    /// The end of a held upgrade.
+    FinishUpgrade,
     /// Leadership to move.
     Transfer,
     /// Leadership to move before the member stops.

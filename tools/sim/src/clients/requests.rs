@@ -137,7 +137,7 @@ impl Cluster {
         self.note_reply(&reply);
         if let Some(fingerprint) = asked.fingerprint {
             self.note_verdict(fingerprint, &reply);
-        } else if reply == Reply::Recorded {
+        } else if reply == Reply::Recorded && what != Purpose::FinishUpgrade {
             self.activity.named.push(id);
         }
         let may_fail = asked.at <= self.scenario.fault_time || !what.is_transfer();

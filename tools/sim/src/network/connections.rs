@@ -4,7 +4,7 @@ use crate::cluster::{Cluster, Event, Sent};
 use crate::marks::Mark;
 use crate::network::links::Link;
 use raft::NodeId;
-use replica::{Input, Mismatch, NoPeer, Standing, Support};
+use replica::{Input, Mismatch, NoPeer, Standing};
 
 impl Cluster {
     /// Breaks a connection on one side, and schedules a new one.
@@ -69,7 +69,7 @@ impl Cluster {
     pub(crate) fn tell_connected(&mut self, id: NodeId, peer: NodeId) {
         if self.machine(id).process.as_mut().is_some_and(|process| process.unheard.remove(&peer)) {
             self.push(id, Input::Connected(peer));
-            self.push(id, Input::Supports(peer, Support::LATEST));
+            self.push(id, Input::Supports(peer, self.support_of(peer)));
         }
     }
 

@@ -9,6 +9,7 @@ use replica::Header;
 
 impl Cluster {
     pub(crate) fn observe(&mut self, id: NodeId) {
+        self.check_held_level();
         let before = self.oracle.seen(id);
         self.oracle.observe(&self.nodes.machines, id, &mut self.marks);
         if self.oracle.seen(id).is_some_and(|it| it.leader == Some(id) && it.applied < it.commit) {

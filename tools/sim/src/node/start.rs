@@ -18,7 +18,7 @@ use raft::NodeId;
 use replica::{
     CheckpointFiles, Config, DiskReader, DiskWriter, EventLoop, Input, Member, Proposal,
     QueueLimits, Replica, RequestId, RequestKind, Restored, RoundBudget, Scrubber, SpaceLimits,
-    Started, Storage, StorageError, Support,
+    Started, Storage, StorageError,
 };
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -379,7 +379,7 @@ impl Cluster {
                 ..SpaceLimits::default()
             },
             leader_priority: if self.scenario.has_priorities { id.0 as u32 } else { 0 },
-            support: Support::LATEST,
+            support: self.support_of(id),
         }
     }
 }

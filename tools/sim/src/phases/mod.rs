@@ -9,6 +9,7 @@ pub(crate) mod full_disk;
 pub(crate) mod heal;
 pub(crate) mod health;
 pub(crate) mod healthy_cluster;
+pub(crate) mod held_upgrade;
 pub(crate) mod lasting;
 pub(crate) mod leases;
 pub(crate) mod lost_file;
@@ -44,6 +45,7 @@ impl Cluster {
         match self.scenario.churn {
             Some(voters_min) => self.churn(voters_min),
             None if self.scenario.is_lasting => self.serves_under_lasting_faults(),
+            None if self.scenario.holds_upgrade => self.run_held_upgrade(),
             None => self.run_with_first_members(),
         }
         self.check_history();
