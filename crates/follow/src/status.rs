@@ -156,6 +156,12 @@ fn next_step(state: &State, contact: &Contact, status: &StatusResponse) -> Strin
         }
         pb::State::Primary | pb::State::Promoted => "",
         pb::State::Promoting => "wait for the promotion",
+        // At this level only a standby's fence shows that the cluster may have a successor.
+        pb::State::Fenced if !state.can_switch_over() && status.fences != [0] => {
+            "a standby may have taken this cluster's place. To follow it, restart the members with \
+             --follow, and run `raft-kv follow resume`. Run `raft-kv follow unfence` only if no other \
+             cluster accepts writes"
+        }
         pb::State::Fenced => next_step_when_fenced(following.successor, status.revision, cause),
         _ if following.is_stopped => {
             "run `raft-kv follow start`. If the source was restored meanwhile, run `raft-kv follow \

@@ -52,6 +52,29 @@ fn upgrade_from_50e6af11_is_undone_and_then_finished() {
     });
 }
 
+#[test]
+#[ignore = "needs a binary of commit 50e6af11 in RAFT_KV_BINARY_50E6AF11"]
+fn held_primary_warns_of_its_promoted_standby() {
+    run_alone(async {
+        let mut primary = Cluster::new(Kind::RaftKv, 1, &[]);
+        let member = &mut primary.members[0];
+        member.wrapper = ["env", "ETCD_HOLD_UPGRADE=true"].map(str::to_owned).into();
+        member.program = Some(binary("50e6af11"));
+        member.start();
+        wait_until_member_serves(member).await;
+        put(&connect(member), "key", 10).await.unwrap();
+        let follow = format!("--follow=http://{}", member.endpoint());
+        Box::pin(replace(&mut primary, 0, None)).await;
+
+        let mut standby = Cluster::new(Kind::RaftKv, 1, &[&follow]);
+        standby.members[0].start();
+        let promotes = async || client(&standby, "follow promote --yes").await.status.success();
+        until("the standby is promoted", promotes).await;
+        let status = client(&primary, "follow status").await;
+        assert_prints(&status, true, &["follow resume", "only if no other cluster accepts writes"]);
+    });
+}
+
 async fn go_back_and_forward(cluster: &mut Cluster, archive: &Archive, earlier: &Path) {
     for program in [None, Some(earlier), None] {
         for n in 0..3 {
