@@ -96,7 +96,9 @@ impl WorkingCopy {
             return Ok(Err(format!("the patch does not apply: {why}")));
         }
         let result = action();
-        succeed(self.git_apply().arg("--reverse").arg(&bug.patch))?;
+        // The reversed patch has so little context that it could apply in another place.
+        make_equal(&self.folder.join("head"), &self.tree)
+            .map_err(|error| format!("cannot restore {}: {error}", self.tree.display()))?;
         Ok(Ok(result))
     }
 
