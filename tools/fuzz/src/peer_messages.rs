@@ -13,7 +13,12 @@ pub fn peer_messages(input: &[u8]) {
     let mut member = Receiver::new();
     while !input.is_empty() {
         let node = &mut member.node;
-        match input.byte() % 12 {
+        let step = input.byte();
+        match if step < 252 { step % 12 } else { step } {
+            252 => node.use_fast_paths(),
+            253 => node.overlap_reads(),
+            254 => node.alive(peer(&mut input)),
+            255 => node.resumed(),
             0 => (0..input.byte() % 32).for_each(|_| node.tick()),
             1 => drop(node.propose(vec![Bytes::copy_from_slice(input.string())])),
             2 => drop(node.read(ReadId(number(&mut input)))),
