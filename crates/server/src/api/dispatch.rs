@@ -68,8 +68,9 @@ pub async fn serve(
         if let Ok(socket) = socket.attach() {
             let (service, stop) = (Arc::clone(&service), stop.clone());
             let handshakes = security.tls.as_ref().map(|it| it.thread.clone());
-            tasks::spawn(Arc::clone(&budget.account).count_first_turns(handshakes));
-            tasks::spawn(async move {
+            let account = Arc::clone(&budget.account);
+            account.time_share().spawn(Arc::clone(&account).count_first_turns(handshakes));
+            account.spawn(async move {
                 let protocols = security.protocols;
                 let served = async {
                     let Some(socket) = security.open(socket).await else { return };
@@ -235,7 +236,8 @@ fn serve_request(
     if grpc::is_call(request.headers()) {
         return server.serve(client, request, respond);
     }
-    tokio::spawn(serve_stream(Arc::clone(server), Arc::clone(client), request, respond));
+    let served = serve_stream(Arc::clone(server), Arc::clone(client), request, respond);
+    Arc::clone(&server.budget.account).spawn(served.map(drop));
 }
 
 #[cfg(test)]

@@ -102,7 +102,7 @@ impl Shared {
         if actor == Actor::Anonymous {
             return service.propose_revocation(call, &actor, lease, &message);
         }
-        tasks::spawn(async move {
+        call.time_share().spawn(async move {
             match service.authorize_lease(&actor, lease, &mut LeaseChecks::default()).await {
                 Ok(()) => service.propose_revocation(call, &actor, lease, &message),
                 Err(status) => call.refuse(&status),

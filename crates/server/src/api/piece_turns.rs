@@ -7,16 +7,14 @@ use std::sync::{Arc, Weak};
 use tokio::sync::Mutex;
 
 thread_local! {
-    static TURN: Arc<Mutex<()>> = Arc::default();
-    /// Each user's only place in the queue for [`TURN`].
+    /// The lock that each user's responses take in turn.
     static PLACES: RefCell<HashMap<Bytes, Weak<Mutex<()>>>> = RefCell::default();
 }
 
-/// Lets the thread poll its sockets between any two pieces, whichever responses they belong to. A
-/// short request then waits for one piece, and a long response for one piece of each other user.
+/// Lets the thread poll its sockets between any two pieces of a user, whichever responses they belong
+/// to. A short request then waits for one piece of each user.
 pub(super) async fn next_turn(user: Bytes) {
     let _place = place_of(user).lock_owned().await;
-    let _turn = TURN.with(Arc::clone).lock_owned().await;
     tokio::task::yield_now().await;
 }
 

@@ -128,7 +128,7 @@ impl Shared {
             return self.propose(call, proposal, answer);
         }
         let service = Arc::clone(self);
-        tasks::spawn(async move {
+        call.time_share().spawn(async move {
             let Ok(proposal) = proposal else { return };
             let keys = keys.min(u64::from(COSTLY_WRITE_KEYS_MAX)) as u32;
             // A larger result stays in the store until it is sent.

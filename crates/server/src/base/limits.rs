@@ -210,6 +210,10 @@ pub const SHARE_BYTES_MIN: usize = 8 << 10;
 pub const USER_BYTES_MIN: usize = 2 << 20;
 /// The most of a small budget that this takes, as a divisor.
 pub const USER_PART: usize = 8;
+/// Time for which one user's tasks run on a network thread, before those of the others do.
+pub const USER_SLICE: Duration = Duration::from_millis(2);
+/// Waiting tasks that are woken for such a slice: about as many as fit, if they are cheap.
+pub const USER_SLICE_TASKS: usize = 256;
 /// The part of the memory limit that the budgets leave free, as a divisor. It covers the growth of
 /// the process between two measurements, and the minimum shares.
 pub const MEMORY_MARGIN_PART: u64 = 16;

@@ -9,6 +9,7 @@ pub mod logging;
 pub mod metrics;
 pub mod os;
 pub mod p521;
+pub mod time_shares;
 pub mod urls;
 pub mod version;
 pub mod workers;

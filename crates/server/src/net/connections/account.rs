@@ -5,13 +5,14 @@ use crate::base::limits::{
     FIRST_CALL_TIME, NEWCOMER_THREAD_TURNS, NEWCOMER_TIME, RESERVED_CALLS_PART,
     REVOCATION_INTERVAL, REVOKED_PART, SHARE_BYTES_MIN,
 };
+use crate::base::time_shares::{TimeShare, within};
 use crate::net::connections::shares::{Amounts, Resource, Shares};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Instant;
 use tokio::runtime::Handle;
@@ -39,6 +40,8 @@ pub(super) enum Activity {
 #[derive(Default)]
 pub(super) struct User {
     name: Bytes,
+    /// Unique among the users, and 0 for the one without a name.
+    number: u64,
     pub(super) held: Amounts,
     /// The bytes for which its calls wait.
     wanted: Amounts,
@@ -53,6 +56,8 @@ pub struct Account {
     pub(super) id: u64,
     client: Option<SocketAddr>,
     opened: Instant,
+    /// The [`User::number`], which every step of a task needs without the lock.
+    user_number: AtomicU64,
     /// Whether its threads have had the turns that a login takes.
     has_had_turns: AtomicBool,
     /// Whether it counts among [`Shares::connections_before_a_response`].
@@ -91,6 +96,7 @@ impl Account {
             id,
             client,
             opened,
+            user_number: AtomicU64::new(0),
             has_had_turns,
             is_before_response,
             held,
@@ -161,9 +167,22 @@ impl Account {
             state.user.held[place].fetch_sub(held.load(Relaxed), Relaxed);
             user.held[place].fetch_add(held.load(Relaxed), Relaxed);
         }
+        self.user_number.store(user.number, Relaxed);
         let before = std::mem::replace(&mut state.user, user);
         drop(state);
         forget_if_last(&self.shares, &before);
+    }
+
+    /// Returns the user's share of the network thread.
+    #[inline]
+    pub fn time_share(&self) -> TimeShare {
+        let has_users = self.shares.users_seen.load(Relaxed) > 0;
+        TimeShare(has_users.then(|| self.user_number.load(Relaxed)))
+    }
+
+    /// Starts a task in the share of the connection's user, who may not be known yet.
+    pub fn spawn(self: Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
+        tasks::spawn(within(move || self.time_share(), Box::pin(task)));
     }
 
     /// Returns the user and the address of the connection.
@@ -322,8 +341,7 @@ impl Account {
             // Every connection holds the same.
             None
         } else {
-            let of_user = self.shares.largest(resource, Some(&self.holder().user));
-            of_user.filter(|(it, _)| it.client_amount > 2 * (own + bytes))
+            self.shares.largest_above(2 * (own + bytes), resource, Some(&self.holder().user))
         };
         // A newcomer may belong to any user, and will soon count for that one or be closed.
         larger.is_some_and(|(_, account)| {
@@ -405,7 +423,7 @@ impl Drop for Registration {
 
 async fn first_turns(account: Weak<Account>) {
     for _ in 0..NEWCOMER_THREAD_TURNS {
-        if account.strong_count() == 0 {
+        if account.upgrade().is_none_or(|it| !it.belongs_to(b"")) {
             return;
         }
         tokio::task::yield_now().await;
@@ -415,7 +433,8 @@ async fn first_turns(account: Weak<Account>) {
 fn find_user(shares: &Shares, name: &[u8]) -> Arc<User> {
     let users = &mut shares.holders().users;
     users.get(name).and_then(Weak::upgrade).unwrap_or_else(|| {
-        let user = Arc::new(User { name: Bytes::copy_from_slice(name), ..User::default() });
+        let number = if name.is_empty() { 0 } else { shares.users_seen.fetch_add(1, Relaxed) + 1 };
+        let user = Arc::new(User { name: Bytes::copy_from_slice(name), number, ..User::default() });
         users.insert(user.name.clone(), Arc::downgrade(&user));
         user
     })

@@ -102,6 +102,8 @@ pub struct Shares {
     pub(super) used: Amounts,
     max: Amounts,
     pub(super) before_a_response: AtomicUsize,
+    /// How often a named user has got its first connection.
+    pub(super) users_seen: AtomicU64,
     /// The sum of all uses at which the member's memory is exhausted.
     used_max: AtomicUsize,
     /// The uses when memory was last found free, or their lowest values since.
@@ -128,6 +130,7 @@ impl Shares {
             used,
             max,
             before_a_response: AtomicUsize::new(0),
+            users_seen: AtomicU64::new(0),
             used_max: usize::MAX.into(),
             used_before_shortage,
             contention,
@@ -236,11 +239,21 @@ impl Shares {
         resource: Resource,
         of: Option<&[u8]>,
     ) -> Option<(Largest, Arc<Account>)> {
+        self.largest_above(0, resource, of)
+    }
+
+    /// Does the same among the connections that hold more than so many bytes.
+    pub(super) fn largest_above(
+        &self,
+        bytes: usize,
+        resource: Resource,
+        of: Option<&[u8]>,
+    ) -> Option<(Largest, Arc<Account>)> {
         let rank = |account: Arc<Account>| {
             let (user_amount, client_amount) = account.holdings(resource);
             (Largest { holder: account.holder(), user_amount, client_amount }, account)
         };
-        let holding = self.accounts().into_iter().filter(|it| it.held(resource) > 0);
+        let holding = self.accounts().into_iter().filter(|it| it.held(resource) > bytes);
         holding.filter(|it| of.is_none_or(|user| it.belongs_to(user))).map(rank).max_by_key(
             |(it, account)| {
                 let activity =

@@ -78,12 +78,12 @@ impl<S: Send + Sync + 'static> Method<S> {
             Method::Streaming(handler) => {
                 if let Some(rate) = caller.rate.take() {
                     let service = Arc::clone(service);
-                    return drop(tasks::spawn(async move {
+                    return call.time_share().spawn(async move {
                         let passed =
                             after_rate(call, (rate, None), &caller, Some(&mut source)).await;
                         let Some(call) = passed else { return };
                         Method::Streaming(handler).start_charged(&service, caller, source, call);
-                    }));
+                    });
                 }
                 let Call { response, budget, request, deadline, .. } = call;
                 let responses = Responses::new(response, request, Arc::clone(&budget));
@@ -91,7 +91,7 @@ impl<S: Send + Sync + 'static> Method<S> {
                 let response = responses.response();
                 let served =
                     requests.serve(|it| handler(Arc::clone(service), &caller, it, responses));
-                tokio::spawn(run(served, deadline, response));
+                budget.account.time_share().spawn(run(served, deadline, response));
             }
             Method::Later(_) if !call.request.add(caller.memory_bytes()) => {
                 call.refuse(&status::busy());
@@ -99,7 +99,7 @@ impl<S: Send + Sync + 'static> Method<S> {
             Method::Later(decide) => {
                 let (decision, service) =
                     (decide(Arc::clone(service), caller), Arc::clone(service));
-                tasks::spawn(async move {
+                call.time_share().spawn(async move {
                     match call.before_reading(Some(&mut source), decision).await {
                         Some(Ok((_, caller))) if !admit_actor(&mut call, &caller) => {
                             call.refuse(&status::busy())
@@ -142,13 +142,13 @@ fn start_unary<S: Send + Sync + 'static>(
             let written =
                 written.map(|it| Written { bytes: message.len(), kept_values: it.kept_values });
             let service = Arc::clone(service);
-            return drop(tasks::spawn(async move {
+            return call.time_share().spawn(async move {
                 let Some(mut call) = after_rate(call, (rate, written), &caller, None).await else {
                     return;
                 };
                 call.request.start_progress(message.len());
                 handler(&service, &caller, message, call);
-            }));
+            });
         }
         handler(service, &caller, message, call);
     };
@@ -157,7 +157,7 @@ fn start_unary<S: Send + Sync + 'static>(
         // The message is large, or the client is slow.
         Poll::Pending if call.request.add(caller.memory_bytes()) => {
             let service = Arc::clone(service);
-            tokio::spawn(async move {
+            call.time_share().spawn(async move {
                 call.enter(Stage::Queue);
                 let message = only_message(&mut source, &mut call.request, call.deadline).await;
                 call.enter(Stage::Write);

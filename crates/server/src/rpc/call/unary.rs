@@ -5,6 +5,7 @@ use crate::base::limits::{
     INLINE_CONVERSION_BYTES_MAX, LIST_BYTES_PER_ENCODED_BYTE, MEDIUM_ANSWER_BYTES_MAX, PIECES_HELD,
     SHARE_BYTES_MIN,
 };
+use crate::base::time_shares::TimeShare;
 use crate::base::workers::Length;
 use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::charge::Charge;
@@ -224,9 +225,9 @@ impl Call {
         }));
     }
 
-    /// Has no type parameters, because each kind of task compiles its own copy of tokio's harness.
+    /// Has no type parameters, so that it is compiled once.
     fn resume_in_task(mut self, next: BoxFuture<'static, Result<Continuation, Status>>) {
-        tokio::spawn(async move {
+        self.time_share().spawn(async move {
             match self.unless_cancelled(next).await {
                 Some(Ok(next)) => next(self),
                 Some(Err(status)) => self.refuse(&status),
@@ -253,6 +254,11 @@ impl Call {
         });
     }
 
+    /// Returns the share of the network thread in which the call's tasks run.
+    pub fn time_share(&self) -> TimeShare {
+        self.budget.account.time_share()
+    }
+
     /// Returns whether an answer of about so many bytes should be sent piece by piece. That costs a
     /// second pass over it, but little memory.
     pub fn prefers_pieces(&self, bytes: usize) -> bool {
@@ -273,7 +279,11 @@ impl Call {
         let mut responses = Responses::new(self.response, self.request, self.budget);
         responses.result = self.result;
         let response = responses.response();
-        tokio::spawn(run(send(responses).boxed(), self.deadline, response));
+        responses.budget.account.time_share().spawn(run(
+            send(responses).boxed(),
+            self.deadline,
+            response,
+        ));
     }
 
     /// Waits for a result within the deadline. Returns nothing if the client gives up before.
