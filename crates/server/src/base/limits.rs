@@ -243,7 +243,7 @@ pub const NEWCOMER_TIME: Duration = Duration::from_millis(250);
 pub const NEWCOMER_THREAD_TURNS: usize = 32;
 /// The time for which memory is kept free for the first call of a connection. A probe makes none.
 pub const FIRST_CALL_TIME: Duration = Duration::from_secs(5);
-/// The connections without a user below which an idle one of the largest user is closed first.
+/// The connections without a user that are admitted although memory is short, for their logins.
 pub const ANONYMOUS_KEPT: usize = 8;
 /// The connections that a user keeps although the process is about to exceed its memory limit. The
 /// smallest margin covers their buffers.

@@ -286,9 +286,15 @@ impl Shares {
             {
                 return true;
             }
+            let is_within_max = self.level(resource).used + CONNECTION_BYTES <= self.max(resource);
+            // A shortage can shrink the budget to one user's busy connections. Another user can
+            // replace one of those only after its login.
+            let anonymous_bytes = anonymous.as_ref().map_or(0, |(pool, _)| pool.user_amount);
+            if has_users && is_within_max && anonymous_bytes < ANONYMOUS_KEPT * CONNECTION_BYTES {
+                return true;
+            }
             // The memory that is kept for first responses may soon be free again.
-            let is_kept = self.connections_before_a_response() > 0
-                && self.level(resource).used + CONNECTION_BYTES <= self.max(resource);
+            let is_kept = self.connections_before_a_response() > 0 && is_within_max;
             if anonymous.is_none() && (has_users || !is_kept) {
                 return false;
             }

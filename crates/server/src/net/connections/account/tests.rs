@@ -88,6 +88,16 @@ fn closed_connection_is_forgotten_before_it_has_had_its_turns() {
 }
 
 #[test]
+fn newcomer_is_admitted_when_the_budget_has_shrunk_to_the_busy_connections_of_a_user() {
+    let [busy] = accounts(["a"]);
+    busy.shares.set_free_memory(-1);
+    busy.change(Resource::Connections, 0, busy.shares.max(Resource::Connections) / 2);
+    busy.change(Resource::Requests, 0, STEP);
+    assert_eq!(busy.shares.level(Resource::Connections).free, 0);
+    assert_eq!(busy.shares.admit_connection(true).now_or_never(), Some(true));
+}
+
+#[test]
 fn user_with_a_rate_leaves_half_of_the_requests_to_others() {
     let [rated, other] = accounts(["a", "b"]);
     rated.note_rate(true);
