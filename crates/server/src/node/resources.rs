@@ -57,7 +57,7 @@ fn margin(limit: u64) -> u64 {
     MEMORY_MARGIN_MIN.clamp(limit / MEMORY_MARGIN_PART, limit / 5)
 }
 
-/// Closes connections while the process grows into the last half of its margin. A connection is
+/// Closes connections while the process grows beyond a quarter of its margin. A connection is
 /// admitted with the memory that it needs when idle, and its buffers take three times that under
 /// load. No budget can stop hundreds of them that become busy together.
 pub async fn shed_connections(member: Arc<Shared>) {
@@ -70,7 +70,7 @@ pub async fn shed_connections(member: Arc<Shared>) {
         }
         let limit = member.setup.memory().limit;
         let resident = process_stats::resident_bytes().unwrap_or_default();
-        let excess = resident.saturating_sub(limit - margin(limit) / 2) as usize;
+        let excess = resident.saturating_sub(limit - margin(limit) / 4 * 3) as usize;
         // Only growth counts, because the allocator keeps much of the freed memory for reuse.
         if excess > peak
             && let Some((user, closed)) =
