@@ -70,17 +70,18 @@ pub async fn serve(
             let handshakes = security.tls.as_ref().map(|it| it.thread.clone());
             let account = Arc::clone(&budget.account);
             account.time_share().spawn(Arc::clone(&account).count_first_turns(handshakes));
-            account.spawn(async move {
-                let protocols = security.protocols;
-                let served = async {
-                    let Some(socket) = security.open(socket).await else { return };
-                    // The socket itself fails only reads, and a connection may make none.
-                    let cutoff = socket.distrusted().then(|()| tokio::time::sleep(DISTRUST_GRACE));
-                    tokio::select! {
-                        () = connection(service, (socket, protocols), Arc::clone(&budget), stop) => {}
-                        () = cutoff => {}
-                    }
-                };
+            let (protocols, of_calls) = (security.protocols, Arc::clone(&budget));
+            let served = account.within_share(Box::pin(async move {
+                let Some(socket) = security.open(socket).await else { return };
+                // The socket itself fails only reads, and a connection may make none.
+                let cutoff = socket.distrusted().then(|()| tokio::time::sleep(DISTRUST_GRACE));
+                tokio::select! {
+                    () = connection(service, (socket, protocols), of_calls, stop) => {}
+                    () = cutoff => {}
+                }
+            }));
+            // Outside the share, so that a revoked connection frees its memory at once.
+            tasks::spawn(async move {
                 tokio::select! {
                     never = budget.account.expect_first_call() => match never {},
                     () = budget.account.revocation(Resource::Connections, Priority::Normal) => {}
@@ -237,7 +238,7 @@ fn serve_request(
         return server.serve(client, request, respond);
     }
     let served = serve_stream(Arc::clone(server), Arc::clone(client), request, respond);
-    Arc::clone(&server.budget.account).spawn(served.map(drop));
+    tasks::spawn(Arc::clone(&server.budget.account).within_share(Box::pin(served.map(drop))));
 }
 
 #[cfg(test)]

@@ -273,10 +273,10 @@ pub(super) fn after_read_barrier(
         (Arc::clone(service), call.deadline, caller.is_follower());
     let next = move |reply| match reply {
         Ok(Reply::Readable) if service.is_primary(&service.published.load()) => {
-            read(&service, call)
+            call.time_share().run(move || read(&service, call));
         }
         Ok(Reply::Readable) if is_follower && !service.needs_source(&service.published.load()) => {
-            read(&service, call);
+            call.time_share().run(move || read(&service, call));
         }
         Ok(Reply::Readable) => {
             let waiting = Arc::clone(&service);

@@ -212,6 +212,8 @@ pub const USER_BYTES_MIN: usize = 2 << 20;
 pub const USER_PART: usize = 8;
 /// Time for which one user's tasks run on a network thread, before those of the others do.
 pub const USER_SLICE: Duration = Duration::from_millis(2);
+/// The most time by which a user's long steps shorten its next slices.
+pub const USER_DEBT_MAX: Duration = Duration::from_millis(50);
 /// Waiting tasks that are woken for such a slice: about as many as fit, if they are cheap.
 pub const USER_SLICE_TASKS: usize = 256;
 /// The part of the memory limit that the budgets leave free, as a divisor. It covers the growth of

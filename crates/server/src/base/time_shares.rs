@@ -4,7 +4,7 @@
 //! would wait for thousands of tasks of a large one. Here a user's tasks run for about
 //! [`USER_SLICE`], and the rest wait for a later *round*, in the order in which they became ready.
 
-use crate::base::limits::{USER_SLICE, USER_SLICE_TASKS};
+use crate::base::limits::{USER_DEBT_MAX, USER_SLICE, USER_SLICE_TASKS};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -12,7 +12,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
-type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+/// A future without its type.
+pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The number of the user for whom a task runs; `None` while the member has seen no user.
 #[derive(Clone, Copy, Debug)]
@@ -22,6 +23,17 @@ impl TimeShare {
     /// Starts a task that runs within this share.
     pub fn spawn(self, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn_erased(Box::pin(task));
+    }
+
+    /// Does some work at once if the user has time left, and otherwise in a task.
+    pub fn run(self, work: impl FnOnce() + Send + 'static) {
+        let Some(user) = self.0 else { return work() };
+        if !ROUND.with_borrow(|round| round.users.get(&user).is_none_or(Slice::is_open)) {
+            return self.spawn(async { work() });
+        }
+        let start = Instant::now();
+        work();
+        charge(user, start);
     }
 
     /// Has no type parameters, so that it is compiled once.
@@ -49,8 +61,12 @@ fn poll_within(
     }
     let start = Instant::now();
     let polled = task.as_mut().poll(context);
-    ROUND.with_borrow_mut(|round| round.users.entry(user).or_default().spent += start.elapsed());
+    charge(user, start);
     polled
+}
+
+fn charge(user: u64, since: Instant) {
+    ROUND.with_borrow_mut(|round| round.users.entry(user).or_default().spent += since.elapsed());
 }
 
 thread_local! {
@@ -70,6 +86,15 @@ struct Slice {
     spent: Duration,
     /// The tasks that wait, by ticket.
     waiting: BTreeMap<u64, Waker>,
+    /// The ticket of the last task that this round has woken, until that task runs.
+    last_woken: Option<u64>,
+}
+
+impl Slice {
+    /// Returns whether there is time for new work, and it would pass no task.
+    fn is_open(&self) -> bool {
+        self.spent < USER_SLICE && self.waiting.is_empty() && self.last_woken.is_none()
+    }
 }
 
 impl Round {
@@ -77,11 +102,12 @@ impl Round {
     /// keeps its ticket, and thereby its place.
     fn defer(&mut self, user: u64, ticket: Option<u64>, waker: &Waker) -> Option<u64> {
         let slice = self.users.entry(user).or_default();
-        let ticket = ticket.unwrap_or(self.last_ticket + 1);
-        let is_next = slice.waiting.first_key_value().is_none_or(|(first, _)| ticket < *first);
-        if is_next && slice.spent < USER_SLICE {
+        slice.last_woken.take_if(|last| Some(*last) == ticket);
+        let is_next = |own| slice.waiting.first_key_value().is_none_or(|(first, _)| own < *first);
+        if ticket.map_or(slice.is_open(), |own| is_next(own) && slice.spent < USER_SLICE) {
             return None;
         }
+        let ticket = ticket.unwrap_or(self.last_ticket + 1);
         slice.waiting.insert(ticket, waker.clone());
         self.last_ticket = self.last_ticket.max(ticket);
         if self.driver.as_ref().is_none_or(JoinHandle::is_finished) {
@@ -90,16 +116,20 @@ impl Round {
         Some(ticket)
     }
 
-    /// Begins the next round, and returns the tasks that it may have time for.
-    fn restart(&mut self) -> Vec<Waker> {
+    /// Begins the next round, and returns the tasks that it may have time for; `None` if none waits.
+    fn restart(&mut self) -> Option<Vec<Waker>> {
         self.users.retain(|_, slice| !slice.waiting.is_empty());
         let mut woken = Vec::new();
         for slice in self.users.values_mut() {
-            slice.spent = Duration::ZERO;
-            let first = std::iter::from_fn(|| slice.waiting.pop_first()).take(USER_SLICE_TASKS);
-            woken.extend(first.map(|(_, waker)| waker));
+            slice.spent = slice.spent.saturating_sub(USER_SLICE).min(USER_DEBT_MAX);
+            slice.last_woken = None;
+            let count = if slice.spent < USER_SLICE { USER_SLICE_TASKS } else { 0 };
+            for (ticket, waker) in std::iter::from_fn(|| slice.waiting.pop_first()).take(count) {
+                slice.last_woken = Some(ticket);
+                woken.push(waker);
+            }
         }
-        woken
+        (!self.users.is_empty()).then_some(woken)
     }
 }
 
@@ -107,10 +137,7 @@ async fn drive() {
     loop {
         // The runtime polls its sockets meanwhile.
         tokio::task::yield_now().await;
-        let woken = ROUND.with_borrow_mut(Round::restart);
-        if woken.is_empty() {
-            return;
-        }
+        let Some(woken) = ROUND.with_borrow_mut(Round::restart) else { return };
         woken.into_iter().for_each(Waker::wake);
     }
 }
@@ -118,6 +145,17 @@ async fn drive() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn long_step_costs_later_slices_and_new_work_passes_no_woken_task() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let (_entered, mut round) = (runtime.enter(), Round::default());
+        round.users.entry(1).or_default().spent = 3 * USER_SLICE;
+        let ticket = round.defer(1, None, Waker::noop());
+        assert_eq!([(); 3].map(|()| round.restart().unwrap().len()), [0, 0, 1]);
+        assert!(round.defer(1, None, Waker::noop()) > ticket);
+        assert_eq!(round.defer(1, ticket, Waker::noop()), None);
+    }
 
     #[test]
     fn steps_of_a_small_user_pass_the_tasks_of_a_large_one_which_keep_their_order() {
@@ -141,7 +179,7 @@ mod tests {
             });
             while finished.recv_many(&mut order, TASKS).await > 0 {}
         });
-        assert!(order[..20].contains(&None), "{order:?}");
+        assert!(order[..TASKS / 2].contains(&None), "{order:?}");
         assert!(order.into_iter().flatten().eq(0..TASKS));
     }
 }

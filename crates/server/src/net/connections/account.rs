@@ -5,7 +5,7 @@ use crate::base::limits::{
     FIRST_CALL_TIME, NEWCOMER_THREAD_TURNS, NEWCOMER_TIME, RESERVED_CALLS_PART,
     REVOCATION_INTERVAL, REVOKED_PART, SHARE_BYTES_MIN,
 };
-use crate::base::time_shares::{TimeShare, within};
+use crate::base::time_shares::{Task, TimeShare, within};
 use crate::net::connections::shares::{Amounts, Resource, Shares};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -180,9 +180,9 @@ impl Account {
         TimeShare(has_users.then(|| self.user_number.load(Relaxed)))
     }
 
-    /// Starts a task in the share of the connection's user, who may not be known yet.
-    pub fn spawn(self: Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
-        tasks::spawn(within(move || self.time_share(), Box::pin(task)));
+    /// Runs a future in the share of the connection's user, who may not be known yet.
+    pub fn within_share(self: Arc<Self>, task: Task) -> impl Future<Output = ()> {
+        within(move || self.time_share(), task)
     }
 
     /// Returns the user and the address of the connection.
