@@ -27,8 +27,8 @@ const CONTINUATION: u8 = 9;
 pub const END_STREAM: u8 = 1;
 pub const END_HEADERS: u8 = 4;
 const FRAME_BYTES_MAX: usize = 16_384;
-/// Timeout for an answer.
-const LIMIT: Duration = Duration::from_secs(20);
+/// Timeout for a response. A development build can need 15 s for a flood of requests before it.
+const LIMIT: Duration = Duration::from_secs(60);
 
 /// The header fields of a normal gRPC call to a path, as name and value.
 pub fn fields(path: &str) -> Vec<(String, Vec<u8>)> {
