@@ -131,7 +131,8 @@ fn health_and_version_are_pages() {
     assert_eq!(get("/readyz/linearizable_read"), ok("ok\n"));
     let some = get("/readyz?verbose&exclude=linearizable_read&exclude=nothing").1;
     assert_eq!(some, "[+]data_corruption ok\n[+]serializable_read ok\n[+]non_learner ok\nok\n");
-    for path in ["/", "/nothing", "/livez/nothing", "/healthy"] {
+    assert_eq!(get("/").0, "HTTP/1.1 302 Found");
+    for path in ["/nothing", "/livez/nothing", "/healthy"] {
         assert_eq!(get(path).0, "HTTP/1.1 404 Not Found", "{path}");
     }
     let posted = page(places.clients[0], "POST", "/health");
