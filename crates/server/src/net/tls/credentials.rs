@@ -135,7 +135,8 @@ impl Credentials {
             Protocols::Both => &material.accepting,
             Protocols::Http1 => &material.accepting_http1,
         };
-        let stream = TlsAcceptor::from(Arc::clone(config)).accept(Records::new(socket)).await?;
+        let stream =
+            TlsAcceptor::from(Arc::clone(config)).accept(Records::accepted(socket)).await?;
         let socket = self.finish(stream.into(), &material.trust, Presenter::Client);
         if let (Some(certificate), Some(source)) = (&socket.certificate, source)
             && self.files.settings.checks_source

@@ -4,6 +4,7 @@ use crate::base::key_files::{Files, FromFiles, pem};
 use crate::net::tls::expiry::Expiring;
 use crate::net::tls::failures::describe;
 use crate::net::tls::revocations::Revocations;
+use crate::net::tls::server_names::hashing_as_sent;
 use crate::net::tls::trust::Trust;
 use crate::settings::tls::{Side, TlsSettings};
 use cert_path::{Authorities, Certificate, Presenter, Refusal, handshake};
@@ -220,7 +221,7 @@ impl TlsSettings {
         trust: &Arc<Trust>,
         protocols: &[&str],
     ) -> Result<ServerConfig, String> {
-        let builder = ServerConfig::builder_with_provider(Arc::clone(&self.provider));
+        let builder = ServerConfig::builder_with_provider(hashing_as_sent(&self.provider).into());
         let builder = builder.with_protocol_versions(&self.versions).map_err(|it| describe(&it))?;
         let builder = match self.requires_certificate {
             true => builder.with_client_cert_verifier(Arc::clone(trust) as _),

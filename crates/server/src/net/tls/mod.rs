@@ -5,6 +5,7 @@ mod expiry;
 mod failures;
 mod material;
 mod revocations;
+mod server_names;
 mod socket;
 mod source_address;
 mod trust;

@@ -2,6 +2,7 @@
 
 use crate::net::connections::socket::{DetachedSocket, Socket};
 use crate::net::tls::failures::describe_io;
+use crate::net::tls::server_names::Hellos;
 use bytes::Bytes;
 use cert_path::Certificate;
 use std::fmt;
@@ -21,11 +22,18 @@ pub(super) struct Records {
     socket: Option<Socket>,
     /// Bytes that were read ahead. An idle connection has no buffer.
     ahead: Bytes,
+    /// Set while the other end may send a hello.
+    hellos: Option<Hellos>,
 }
 
 impl Records {
     pub(super) fn new(socket: Socket) -> Records {
-        Records { socket: Some(socket), ahead: Bytes::new() }
+        Records { socket: Some(socket), ahead: Bytes::new(), hellos: None }
+    }
+
+    /// Wraps a connection that the other end has opened.
+    pub(super) fn accepted(socket: Socket) -> Records {
+        Records { hellos: Some(Hellos::default()), ..Records::new(socket) }
     }
 
     fn socket(self: Pin<&mut Self>) -> Pin<&mut Socket> {
@@ -164,14 +172,21 @@ impl AsyncRead for Records {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.ahead.is_empty() {
+        while self.ahead.is_empty() {
             let mut space = [std::mem::MaybeUninit::uninit(); READ_BYTES];
             let mut read = ReadBuf::uninit(&mut space);
             ready!(self.as_mut().socket().poll_read(context, &mut read))?;
+            if let Some(hellos) = self.hellos.take().filter(|_| !read.filled().is_empty()) {
+                let (bytes, hellos) = hellos.filter(read.filled());
+                (self.ahead, self.hellos) = (bytes.into(), hellos);
+                continue;
+            }
             let (now, later) = read.filled().split_at(read.filled().len().min(buffer.remaining()));
             buffer.put_slice(now);
             self.ahead = Bytes::copy_from_slice(later);
-        } else if self.ahead.len() <= buffer.remaining() {
+            return Poll::Ready(Ok(()));
+        }
+        if self.ahead.len() <= buffer.remaining() {
             buffer.put_slice(&std::mem::take(&mut self.ahead));
         } else {
             buffer.put_slice(&self.ahead.split_to(buffer.remaining()));

@@ -1,6 +1,7 @@
 //! The decision whether the certificate of a client or a peer is accepted.
 
 use crate::net::tls::revocations::Revocations;
+use crate::net::tls::server_names::as_sent;
 use crate::settings::tls::AllowedNames;
 use cert_path::{Authorities, Certificate, Presenter, handshake};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -83,7 +84,7 @@ impl ClientCertVerifier for Trust {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        handshake::verify_tls12_signature(message, leaf, signature, &self.algorithms)
+        handshake::verify_tls12_signature(&as_sent(message), leaf, signature, &self.algorithms)
     }
 
     fn verify_tls13_signature(
