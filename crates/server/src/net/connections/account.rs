@@ -10,6 +10,7 @@ use crate::net::connections::shares::{Amounts, Resource, Shares};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::hash::BuildHasher;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -40,7 +41,8 @@ pub(super) enum Activity {
 #[derive(Default)]
 pub(super) struct User {
     name: Bytes,
-    /// Unique among the users, and 0 for the one without a name.
+    /// A hash of the name, or 0 without one. It must be the same when the user returns, because its
+    /// calls continue after their connection has moved to another user.
     number: u64,
     pub(super) held: Amounts,
     /// The bytes for which its calls wait.
@@ -176,7 +178,7 @@ impl Account {
     /// Returns the user's share of the network thread.
     #[inline]
     pub fn time_share(&self) -> TimeShare {
-        let has_users = self.shares.users_seen.load(Relaxed) > 0;
+        let has_users = self.shares.has_seen_user.load(Relaxed);
         TimeShare(has_users.then(|| self.user_number.load(Relaxed)))
     }
 
@@ -433,7 +435,8 @@ async fn first_turns(account: Weak<Account>) {
 fn find_user(shares: &Shares, name: &[u8]) -> Arc<User> {
     let users = &mut shares.holders().users;
     users.get(name).and_then(Weak::upgrade).unwrap_or_else(|| {
-        let number = if name.is_empty() { 0 } else { shares.users_seen.fetch_add(1, Relaxed) + 1 };
+        let number = if name.is_empty() { 0 } else { users.hasher().hash_one(name).max(1) };
+        shares.has_seen_user.fetch_or(number > 0, Relaxed);
         let user = Arc::new(User { name: Bytes::copy_from_slice(name), number, ..User::default() });
         users.insert(user.name.clone(), Arc::downgrade(&user));
         user

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Instant;
 use tracing::warn;
@@ -102,8 +102,8 @@ pub struct Shares {
     pub(super) used: Amounts,
     max: Amounts,
     pub(super) before_a_response: AtomicUsize,
-    /// How often a named user has got its first connection.
-    pub(super) users_seen: AtomicU64,
+    /// Whether a named user has ever had a connection.
+    pub(super) has_seen_user: AtomicBool,
     /// The sum of all uses at which the member's memory is exhausted.
     used_max: AtomicUsize,
     /// The uses when memory was last found free, or their lowest values since.
@@ -130,7 +130,7 @@ impl Shares {
             used,
             max,
             before_a_response: AtomicUsize::new(0),
-            users_seen: AtomicU64::new(0),
+            has_seen_user: AtomicBool::new(false),
             used_max: usize::MAX.into(),
             used_before_shortage,
             contention,

@@ -171,6 +171,18 @@ fn holdings_follow_a_login_and_holders_are_forgotten() {
 }
 
 #[test]
+fn users_that_alternate_on_a_connection_keep_one_time_share_each() {
+    let [proxy] = accounts([""]);
+    assert_eq!(proxy.time_share().0, None);
+    let numbers = [b"a", b"b", b"a", b"b"].map(|user| {
+        assert!(proxy.identify(user));
+        proxy.time_share().0
+    });
+    assert_ne!(numbers[0], numbers[1]);
+    assert_eq!(numbers[..2], numbers[2..]);
+}
+
+#[test]
 fn only_a_much_larger_holder_loses_calls_and_its_renewals_last() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let (resource, [large, small]) = (Resource::LastingCalls, accounts(["a", "b"]));
