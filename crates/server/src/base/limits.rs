@@ -247,6 +247,8 @@ pub const NEWCOMER_THREAD_TURNS: usize = 32;
 pub const FIRST_CALL_TIME: Duration = Duration::from_secs(5);
 /// The connections without a user that are admitted although memory is short, for their logins.
 pub const ANONYMOUS_KEPT: usize = 8;
+/// The accounts that a search for a connection copies each time that it takes their lock.
+pub const ACCOUNTS_PER_BATCH: usize = 64;
 /// The connections that a user keeps although the process is about to exceed its memory limit. The
 /// smallest margin covers their buffers.
 pub const CONNECTIONS_KEPT: usize = 200;

@@ -7,8 +7,8 @@
 
 use crate::base::fair_queue::Largest;
 use crate::base::limits::{
-    ANONYMOUS_KEPT, BUDGET_KEPT_PART, CONNECTION_BYTES, CONNECTIONS_KEPT, FIRST_RESPONSE_BYTES,
-    FREE_MEMORY_PART, REVOCATION_INTERVAL, USER_BYTES_MIN, USER_PART,
+    ACCOUNTS_PER_BATCH, ANONYMOUS_KEPT, BUDGET_KEPT_PART, CONNECTION_BYTES, CONNECTIONS_KEPT,
+    FIRST_RESPONSE_BYTES, FREE_MEMORY_PART, REVOCATION_INTERVAL, USER_BYTES_MIN, USER_PART,
 };
 use crate::base::logging::warnings::WarnInterval;
 use crate::net::connections::account::{Account, Activity, User};
@@ -253,7 +253,7 @@ impl Shares {
             let (user_amount, client_amount) = account.holdings(resource);
             (Largest { holder: account.holder(), user_amount, client_amount }, account)
         };
-        let holding = self.accounts().into_iter().filter(|it| it.held(resource) > bytes);
+        let holding = self.accounts().filter(|it| it.held(resource) > bytes);
         holding.filter(|it| of.is_none_or(|user| it.belongs_to(user))).map(rank).max_by_key(
             |(it, account)| {
                 let activity =
@@ -319,14 +319,13 @@ impl Shares {
     pub(super) fn close_idle(&self, user: &[u8], spared: Option<&Account>) -> bool {
         let resource = Resource::Connections;
         // The tests without a lock come first, because this can run for each new connection.
-        let is_idle = |account: &&Arc<Account>| {
+        let is_idle = |account: &Arc<Account>| {
             !account.has_calls()
                 && spared.is_none_or(|it| it.id != account.id)
                 && account.belongs_to(user)
                 && account.activity(resource) == Some(Activity::Idle)
         };
-        !user.is_empty()
-            && self.accounts().iter().find(is_idle).is_some_and(|it| it.revoke_some(resource))
+        !user.is_empty() && self.accounts().find(is_idle).is_some_and(|it| it.revoke_some(resource))
     }
 
     /// Closes up to so many connections of the user with the most, but leaves [`CONNECTIONS_KEPT`].
@@ -334,7 +333,8 @@ impl Shares {
     pub fn shed_connections(&self, count_max: usize) -> Option<(Bytes, usize)> {
         let resource = Resource::Connections;
         let (user, _) = self.largest_user(resource);
-        let mut open: Vec<_> = (self.accounts().into_iter())
+        let mut open: Vec<_> = self
+            .accounts()
             .filter(|account| account.belongs_to(&user))
             .filter_map(|account| Some((account.activity(resource)?, account)))
             .collect();
@@ -344,10 +344,18 @@ impl Shares {
         (closed > 0).then_some((user, closed))
     }
 
-    /// Returns the accounts, oldest first. It is a list, because the last handle of an account takes the
-    /// lock when it is dropped.
-    fn accounts(&self) -> Vec<Arc<Account>> {
-        self.holders().accounts.values().filter_map(Weak::upgrade).collect()
+    /// Returns the accounts, oldest first. They are copied in batches, because the last handle of
+    /// an account takes the lock when it is dropped, and a search may end early.
+    fn accounts(&self) -> impl Iterator<Item = Arc<Account>> {
+        let mut next_id: u64 = 0;
+        let batches = std::iter::from_fn(move || {
+            let holders = self.holders();
+            let open = holders.accounts.range(next_id..).filter_map(|(_, it)| it.upgrade());
+            let batch: Vec<Arc<Account>> = open.take(ACCOUNTS_PER_BATCH).collect();
+            next_id = batch.last()?.id + 1;
+            Some(batch)
+        });
+        batches.flatten()
     }
 
     pub(super) fn holders(&self) -> MutexGuard<'_, Holders> {

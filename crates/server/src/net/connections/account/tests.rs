@@ -65,6 +65,17 @@ fn shedding_closes_the_newest_idle_connections_of_the_largest_user() {
 }
 
 #[test]
+fn idle_connections_are_closed_oldest_first_across_batches() {
+    let all = accounts(["a"; crate::base::limits::ACCOUNTS_PER_BATCH + 2]);
+    let closings = all.each_ref().map(|it| it.revocation(Resource::Connections, Priority::Normal));
+    for closing in closings {
+        assert!(all[0].shares.close_idle(b"a", None));
+        assert!(closing.now_or_never().is_some());
+    }
+    assert!(!all[0].shares.close_idle(b"a", None));
+}
+
+#[test]
 fn minimums_share_half_of_a_budget_that_several_users_have_overdrawn() {
     let [first, second, small, others @ ..] =
         accounts(["a", "b", "c", "d", "e", "f", "g", "h", "i"]);
