@@ -130,7 +130,7 @@ async fn restore(options: &Restore) -> Result<(), String> {
 }
 
 /// Runs a command in a runtime of its own.
-pub fn block_on(command: impl Future<Output = Result<(), String>>) -> Result<(), String> {
+pub fn block_on<T>(command: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start the async runtime: {error}"))?;
     let done = tasks::block_on(&runtime, command);

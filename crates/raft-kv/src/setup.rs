@@ -7,6 +7,7 @@ mod files;
 mod install;
 mod machine;
 mod plan;
+mod probe;
 mod settings;
 mod start;
 

@@ -69,7 +69,12 @@ impl Bundle {
 
 /// Creates a client that presents a certificate. Needs a runtime.
 pub fn client(endpoints: &str, ca: &str, pair: &Pair, timeout: Duration) -> Result<Client, String> {
-    let tls = Tls::new().ca_pem(ca).identity_pem(pair.certificate.as_str(), pair.key.as_str());
-    Client::with_options(endpoints, Options::default().tls(tls).request_timeout(timeout))
+    Client::with_options(endpoints, options(ca, pair).request_timeout(timeout))
         .map_err(|error| format!("cannot create a client for {endpoints}: {error}"))
+}
+
+/// Returns the options of a connection that presents a certificate.
+pub fn options(ca: &str, pair: &Pair) -> Options {
+    let tls = Tls::new().ca_pem(ca).identity_pem(pair.certificate.as_str(), pair.key.as_str());
+    Options::default().tls(tls)
 }

@@ -1,25 +1,17 @@
 //! Decides how the member of a bundle gets its data, and provides the first state of a cluster.
 
-use std::net::{TcpStream, ToSocketAddrs as _};
 use std::path::Path;
-use std::sync::Arc;
-use std::time::Duration;
 
 use proto::authpb::{Role, User, UserAddOptions};
-use proto::etcdserverpb::MemberListResponse;
 use replica::{Auth, Dataset, EtcdAuth};
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use server::cluster::{Cluster, peer_urls};
 use server::identity::{Id, member_id};
 use server::{DataDir, RestoreTarget};
 
-use super::bundle::{self, Bundle};
+use super::bundle::Bundle;
 use super::plan::Member;
+use super::probe::{self, ProbeError, member_list};
 use crate::cert::MEMBER_CN;
-
-const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The source of a member's data.
 pub enum Start {
@@ -45,7 +37,9 @@ impl Start {
         let path = data_dir.display();
         if restores {
             RestoreTarget::new(target_flags(bundle, data_dir, &bundle.member.entry()))?;
-            let is_running = |it: &&Member| connect(&it.host, it.peer_port()).is_some();
+            let is_running = |it: &&Member| {
+                !matches!(probe::connect(bundle, &it.peer_url()), Err(ProbeError::Unreachable(_)))
+            };
             return match bundle.peers().into_iter().find(is_running) {
                 None => Ok(Start::Restore),
                 Some(peer) => Err(format!(
@@ -67,24 +61,31 @@ impl Start {
                 )),
             };
         }
-        let may_found = bundle.member.is_founder
-            && !is_installed
-            && !bundle.peers().into_iter().any(|peer| has_had_leader(bundle, peer));
-        match running_members(bundle) {
-            Ok(names) => Ok(Start::Join(
-                bundle.member.replaces.iter().find(|it| names.contains(it)).cloned(),
-            )),
-            Err(_) if may_found => {
-                refuse_foreign_peers(bundle)?;
-                let flags = target_flags(bundle, data_dir, &bundle.plan.founders);
-                Ok(Start::Found(Box::new(RestoreTarget::new(flags)?)))
+        Start::without_data(bundle, data_dir, is_installed)
+    }
+
+    fn without_data(bundle: &Bundle, data_dir: &Path, is_installed: bool) -> Result<Start, String> {
+        let mut faults = String::new();
+        for peer in bundle.peers() {
+            match member_list(bundle, peer) {
+                Ok(list) => {
+                    let is_listed =
+                        |name: &&String| list.members.iter().any(|it| it.name == **name);
+                    return Ok(Start::Join(bundle.member.replaces.iter().find(is_listed).cloned()));
+                }
+                Err(error) => faults += &format!("\n  {}: {error}", peer.client_url()),
             }
-            Err(faults) => Err(format!(
-                "{path} has no data, and there is no cluster to join; start a majority of the \
-                 members. If that is lost, see docs/recovery.md, or add --restore. If the cluster \
-                 has never run, repeat `raft-kv setup cluster` with another --dir{faults}"
-            )),
         }
+        if bundle.member.is_founder && !is_installed && !has_survivor(bundle)? {
+            let flags = target_flags(bundle, data_dir, &bundle.plan.founders);
+            return Ok(Start::Found(Box::new(RestoreTarget::new(flags)?)));
+        }
+        Err(format!(
+            "{} has no data, and there is no cluster to join; start a majority of the members. If \
+             that is lost, see docs/recovery.md, or add --restore. If the cluster has never run, \
+             repeat `raft-kv setup cluster` with another --dir{faults}",
+            data_dir.display()
+        ))
     }
 }
 
@@ -155,82 +156,23 @@ fn refuse_outdated_data(bundle: &Bundle, stored: &Cluster, data_dir: &Path) -> R
     Ok(())
 }
 
-/// Returns the names in the list of the first peer that has a quorum, or a line for each peer.
-fn running_members(bundle: &Bundle) -> Result<Vec<String>, String> {
-    let mut faults = String::new();
+/// Returns whether a peer reports that the cluster has had a leader. Fails if another cluster runs
+/// at a peer's address.
+fn has_survivor(bundle: &Bundle) -> Result<bool, String> {
     for peer in bundle.peers() {
-        match member_list(bundle, peer) {
-            Ok(list) => return Ok(list.members.into_iter().map(|it| it.name).collect()),
-            Err(error) => faults += &format!("\n  {}: {error}", peer.client_url()),
+        match probe::status(bundle, peer) {
+            Ok(status) if probe::has_had_leader(&status) => return Ok(true),
+            Err(ProbeError::Tls(why)) => {
+                return Err(format!(
+                    "the member at {} belongs to another cluster than the bundle, or a certificate \
+                     is invalid ({why}); use bundles of one `raft-kv setup cluster`, and check the \
+                     address of {}",
+                    peer.peer_url(),
+                    peer.name
+                ));
+            }
+            _ => {}
         }
     }
-    Err(faults)
-}
-
-/// Returns a peer's list of members. Needs a quorum, as a join does.
-fn member_list(bundle: &Bundle, peer: &Member) -> Result<MemberListResponse, String> {
-    connect(&peer.host, peer.port).ok_or("cannot connect")?;
-    let mut list = MemberListResponse::default();
-    crate::backup::block_on(async {
-        let client = bundle::client(&peer.client_url(), &bundle.ca, &bundle.pair, PROBE_TIMEOUT)?;
-        list = client.member_list(true).await.map_err(|error| error.to_string())?;
-        Ok(())
-    })?;
-    Ok(list)
-}
-
-/// Returns whether a peer reports that the cluster has had a leader. It uses the peer port, which
-/// responds without a majority.
-fn has_had_leader(bundle: &Bundle, peer: &Member) -> bool {
-    if connect(&peer.host, peer.peer_port()).is_none() {
-        return false;
-    }
-    let mut is_any_admitted = false;
-    let probed = crate::backup::block_on(async {
-        let client = bundle::client(&peer.peer_url(), &bundle.ca, &bundle.pair, PROBE_TIMEOUT)?;
-        let status = client.member_status().await.map_err(|error| error.to_string())?;
-        is_any_admitted = status.members.iter().any(|member| !member.is_unseen);
-        Ok(())
-    });
-    probed.is_ok() && is_any_admitted
-}
-
-/// Fails if another cluster runs at a peer's address. Only the peer port can show that, because
-/// the client port is silent until there is a majority.
-fn refuse_foreign_peers(bundle: &Bundle) -> Result<(), String> {
-    for peer in bundle.peers() {
-        if let Some(rustls::Error::InvalidCertificate(why)) = handshake_error(bundle, peer) {
-            return Err(format!(
-                "the member at {} belongs to another cluster than the bundle, or its certificate \
-                 is invalid ({why}); use bundles of one `raft-kv setup cluster`, and check the \
-                 address of {}",
-                peer.peer_url(),
-                peer.name
-            ));
-        }
-    }
-    Ok(())
-}
-
-/// Returns `None` if the handshake succeeds, or fails for another reason than TLS.
-fn handshake_error(bundle: &Bundle, peer: &Member) -> Option<rustls::Error> {
-    let mut stream = connect(&peer.host, peer.peer_port())?;
-    stream.set_read_timeout(Some(PROBE_TIMEOUT)).ok()?;
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(bundle.ca.as_bytes()).flatten());
-    let certificate = CertificateDer::from_pem_slice(bundle.pair.certificate.as_bytes()).ok()?;
-    let key = PrivateKeyDer::from_pem_slice(bundle.pair.key.as_bytes()).ok()?;
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider);
-    let builder = builder.with_safe_default_protocol_versions().ok()?.with_root_certificates(roots);
-    let config = builder.with_client_auth_cert(vec![certificate], key).ok()?;
-    let name = ServerName::try_from(peer.host.clone()).ok()?;
-    let mut connection = ClientConnection::new(Arc::new(config), name).ok()?;
-    let error = connection.complete_io(&mut stream).err()?;
-    error.get_ref()?.downcast_ref::<rustls::Error>().cloned()
-}
-
-fn connect(host: &str, port: u16) -> Option<TcpStream> {
-    let mut addresses = (host, port).to_socket_addrs().ok()?;
-    addresses.find_map(|address| TcpStream::connect_timeout(&address, PROBE_TIMEOUT).ok())
+    Ok(false)
 }

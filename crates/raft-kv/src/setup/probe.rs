@@ -1,0 +1,81 @@
+//! Requests to single members, with the certificate of a bundle.
+
+use std::time::Duration;
+use std::{fmt, io};
+
+use proto::etcdserverpb::MemberListResponse;
+use proto::members::StatusResponse;
+use raft_kv_client::HandshakeFailure;
+use raft_kv_client::transport::Endpoint;
+
+use super::bundle::{self, Bundle};
+use super::plan::Member;
+use crate::backup::block_on;
+
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The reason why a member has not responded.
+pub enum ProbeError {
+    /// No process accepts the connection.
+    Unreachable(io::Error),
+    /// The port is bound but not served, as while a member loads its data.
+    Silent,
+    /// The TLS handshake has failed.
+    Tls(io::Error),
+    /// The request has failed, or could not be prepared.
+    Request(String),
+}
+
+/// Returns a member's list of members. Needs a quorum, as a join does.
+pub fn member_list(bundle: &Bundle, member: &Member) -> Result<MemberListResponse, ProbeError> {
+    let url = member.client_url();
+    connect(bundle, &url)?;
+    block_on(async {
+        let client = bundle::client(&url, &bundle.ca, &bundle.pair, TIMEOUT)?;
+        client.member_list(true).await.map_err(|error| error.to_string())
+    })
+    .map_err(ProbeError::Request)
+}
+
+/// Returns a member's view of all members. Uses the peer port, which responds without a quorum.
+pub fn status(bundle: &Bundle, member: &Member) -> Result<StatusResponse, ProbeError> {
+    let url = member.peer_url();
+    connect(bundle, &url)?;
+    block_on(async {
+        let client = bundle::client(&url, &bundle.ca, &bundle.pair, TIMEOUT)?;
+        client.member_status().await.map_err(|error| error.to_string())
+    })
+    .map_err(ProbeError::Request)
+}
+
+/// Returns whether a status shows that the cluster has had a leader.
+pub fn has_had_leader(status: &StatusResponse) -> bool {
+    status.members.iter().any(|member| !member.is_unseen)
+}
+
+/// Connects once. A client would retry until its timeout, and report the cause only as text.
+pub fn connect(bundle: &Bundle, url: &str) -> Result<(), ProbeError> {
+    let options = bundle::options(&bundle.ca, &bundle.pair).connect_timeout(TIMEOUT);
+    let failure = block_on(async {
+        let endpoint = Endpoint::new(url, &options).map_err(|error| error.to_string())?;
+        Ok(endpoint.open_stream().await.err())
+    });
+    let Some(error) = failure.map_err(ProbeError::Request)? else { return Ok(()) };
+    let is_accepted = error.get_ref().is_some_and(|it| it.is::<HandshakeFailure>());
+    Err(match error.kind() {
+        _ if !is_accepted => ProbeError::Unreachable(error),
+        io::ErrorKind::TimedOut => ProbeError::Silent,
+        _ => ProbeError::Tls(error),
+    })
+}
+
+impl fmt::Display for ProbeError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ProbeError::Unreachable(error) => write!(f, "cannot connect: {error}"),
+            ProbeError::Silent => f.write_str("the port is open, but not served yet"),
+            ProbeError::Tls(error) => write!(f, "{error}"),
+            ProbeError::Request(why) => f.write_str(why),
+        }
+    }
+}
