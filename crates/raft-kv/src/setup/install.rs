@@ -176,7 +176,8 @@ impl Installation<'_> {
             format!(
                 "the bundle is for {name} at {host}, which is not an address of this machine: \
                  {error}. Use this machine's bundle, or correct the address with `raft-kv setup \
-                 member {name}=HOST --replace {name}`"
+                 member {name}=HOST --replace {name}`. If the cluster has never run, repeat \
+                 `raft-kv setup cluster` with another --dir instead"
             )
         })?;
         for peer in self.bundle.peers() {

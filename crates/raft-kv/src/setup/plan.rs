@@ -91,6 +91,13 @@ impl Plan {
         self.check_members().map_err(|why| format!("{why}, or name a lost member with --replace"))
     }
 
+    /// Returns whether no member has been added, replaced or dropped. Otherwise a member that the
+    /// founders do not wait for may hold data.
+    pub fn is_as_founded(&self) -> bool {
+        self.members.iter().all(|it| it.is_founder)
+            && self.members.len() == self.founders.split(',').count()
+    }
+
     /// Returns the client URLs of all members, separated by commas.
     pub fn endpoints(&self) -> String {
         Vec::from_iter(self.members.iter().map(Member::client_url)).join(",")

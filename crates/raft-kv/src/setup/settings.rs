@@ -28,6 +28,7 @@ pub fn of_member(bundle: &Bundle, folder: &Path, data_dir: &Path) -> Result<Stri
             ("LISTEN_CLIENT_URLS", listen.join(",").as_str()),
             ("ADVERTISE_CLIENT_URLS", member.client_url().as_str()),
             ("JOIN", join.as_str()),
+            ("WAIT_FOR_FOUNDERS", "true"),
             ("AUTO_COMPACTION_RETENTION", "1h"),
             ("HOLD_UPGRADE", "true"),
             ("PEER_CERT_ALLOWED_CN", MEMBER_CN),

@@ -76,7 +76,7 @@ impl Start {
                 Err(error) => faults += &format!("\n  {}: {error}", peer.client_url()),
             }
         }
-        if bundle.member.is_founder && !is_installed && !has_survivor(bundle)? {
+        if bundle.plan.is_as_founded() && !is_installed && !has_survivor(bundle)? {
             let flags = target_flags(bundle, data_dir, &bundle.plan.founders);
             return Ok(Start::Found(Box::new(RestoreTarget::new(flags)?)));
         }

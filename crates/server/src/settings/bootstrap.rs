@@ -29,6 +29,8 @@ pub struct Bootstrap {
     pub is_advertised: bool,
     /// `--force-new-cluster`.
     pub forces_new_cluster: bool,
+    /// `--wait-for-founders`, which applies until the cluster has had a leader.
+    pub waits_for_founders: bool,
 }
 
 /// The source of a cluster's founders.
@@ -74,6 +76,7 @@ impl Bootstrap {
             advertised,
             is_advertised: flag.is_some_and(|urls| !urls.is_empty()),
             forces_new_cluster: given.is_on("force-new-cluster"),
+            waits_for_founders: given.is_on("wait-for-founders"),
         })
     }
 

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 const GROUPS: &[(&str, &str)] = &[
     ("Member", "name data-dir config-file"),
     ("Addresses", "listen-* advertise-client-urls initial-advertise-peer-urls"),
-    ("Founding and joining a cluster", "initial-cluster* join replace"),
+    ("Founding and joining a cluster", "initial-cluster* join replace wait-for-founders"),
     (
         "Changing and upgrading a cluster",
         "force-new-cluster strict-reconfig-check max-learners hold-upgrade",

@@ -172,6 +172,14 @@ pub static FLAGS: &[Flag] = &[
     ).list().own(),
     served("replace", "", "with --join: name or ID of a failed member to replace").own(),
     served(
+        "wait-for-founders",
+        "false",
+        "elect a new cluster's first leader only when all of its members run, so that a wiped \
+         majority cannot found it again",
+    )
+    .of(ValueType::Switch)
+    .own(),
+    served(
         "force-new-cluster",
         "false",
         "keep the data and remove all other members from the cluster; see `raft-kv recover`",

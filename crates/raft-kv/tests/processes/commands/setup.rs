@@ -3,10 +3,11 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
-use std::process::{Child, Output};
+use std::process::{Child, Command, Output};
 
 use crate::support::command::{BINARY, Run as _, assert_prints, isolated, raft_kv};
 use crate::support::ports::free_port;
+use crate::support::store::until;
 
 /// A directory with the administrator's files, and a folder for each machine.
 struct Site(tempfile::TempDir);
@@ -39,15 +40,25 @@ impl Site {
         self.setup(&words, succeeds, text);
     }
 
+    fn server(&self, name: &str, log_level: &str) -> Command {
+        let script = r#"set -a; . ./member.env; . ./join.env; exec "$0" server --log-level="$1""#;
+        let (mut command, folder) = (isolated("sh"), self.path(name).join("etc/raft-kv/member"));
+        command.args(["-c", script, BINARY, log_level]).current_dir(folder);
+        command
+    }
+
     fn start(&self, name: &str) -> Process {
-        let script = r#"set -a; . ./member.env; . ./join.env; exec "$0" server --log-level=error"#;
-        let folder = self.path(name).join("etc/raft-kv/member");
-        Process(isolated("sh").args(["-c", script, BINARY]).current_dir(folder).spawn().unwrap())
+        Process(self.server(name, "error").spawn().unwrap())
     }
 
     /// Runs a client command with the settings in a folder.
     fn client(&self, folder: &str, words: &str) -> Output {
-        let script = format!(r#"source {folder}/client.env; "$0" --command-timeout=60s {words}"#);
+        self.client_within("60s", folder, words)
+    }
+
+    fn client_within(&self, time: &str, folder: &str, words: &str) -> Output {
+        let script =
+            format!(r#"source {folder}/client.env; "$0" --command-timeout={time} {words}"#);
         isolated("bash").args(["-c", script.as_str(), BINARY]).current_dir(self.0.path()).run()
     }
 
@@ -82,6 +93,7 @@ fn installed_cluster_authenticates_from_its_start_grows_and_is_restored() {
     site.setup(&format!("cluster {m1} {} {backup}", member("m2")), true, "backup.key");
     site.install("m1", "", false, "could not write its backup");
     assert!(!site.path("m1").exists());
+    fs::copy(site.path("raft-kv-cluster/m1.bundle"), site.path("first.bundle")).unwrap();
     fs::create_dir(site.path("mount")).unwrap();
     site.install("m1", "", true, "founds");
     site.install("m2", "", true, "founds");
@@ -118,7 +130,8 @@ fn installed_cluster_authenticates_from_its_start_grows_and_is_restored() {
     site.install("m1", "--force --restore", false, "not empty");
     fs::remove_dir_all(site.path("m1/var")).unwrap();
     site.install("m1", "--force", false, "no cluster to join");
-    site.setup("install raft-kv-cluster/m1.bundle --root new", false, "already holds a backup");
+    site.setup("install raft-kv-cluster/m1.bundle --root new", false, "no cluster to join");
+    site.setup("install first.bundle --root new", false, "already holds a backup");
     site.install("m1", "--force --restore", true, "authentication is on");
     let _restored = site.start("m1");
     site.wait_for("m1");
@@ -138,6 +151,39 @@ fn reinstalled_founder_is_refused_beside_a_survivor_without_quorum() {
     drop(lost);
     site.setup("install raft-kv-cluster/m2.bundle --root new", false, "no cluster to join");
     assert!(!site.path("new").exists());
+}
+
+#[tokio::test]
+async fn reinstalled_majority_serves_nothing_while_a_founder_may_have_data() {
+    let (site, names, admin) = (Site::new(), ["m1", "m2", "m3"], "raft-kv-cluster/admin");
+    site.setup(&format!("cluster {}", names.map(member).join(" ")), true, "m1.bundle");
+    for name in names {
+        site.install(name, "", true, "founds");
+    }
+    let founders = names.map(|name| site.start(name));
+    for name in names {
+        site.wait_for(name);
+    }
+    assert_prints(&site.client(admin, "put greeting hello"), true, &["OK"]);
+    drop(founders);
+
+    // Once the cluster is founded, a majority is enough.
+    let majority = [site.start("m1"), site.start("m3")];
+    let read = async || site.client(admin, "get greeting").stdout == b"greeting\nhello\n";
+    until("the majority serves", read).await;
+    drop(majority);
+
+    for name in ["m1", "m2"] {
+        fs::remove_dir_all(site.path(name)).unwrap();
+        site.install(name, "", true, "founds");
+    }
+    let log = fs::File::create(site.path("log")).unwrap();
+    let _wiped =
+        [Process(site.server("m1", "warn").stderr(log).spawn().unwrap()), site.start("m2")];
+    until("m1 waits for m3", async || site.read("log").contains("still waits for m3")).await;
+    let _survivor = site.start("m3");
+    until("m3 refuses m1", async || site.read("log").contains("already been bootstrapped")).await;
+    assert_prints(&site.client_within("3s", admin, "get greeting"), false, &[]);
 }
 
 #[test]

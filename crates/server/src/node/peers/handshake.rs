@@ -13,7 +13,8 @@ use bytes::Bytes;
 use h2::SendStream;
 use raft::{Incarnation, NodeId};
 use replica::{FeatureLevel, Mismatch, NoPeer, ReadState, Received, Standing, Support, negotiate};
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
 use tonic::Status;
 use wire::peer::Hello;
 
@@ -43,9 +44,16 @@ impl PeerIdentity {
 /// Makes and checks the handshakes of streams.
 pub struct Handshake {
     pub service: Arc<Shared>,
+    /// The founders that have sent a valid handshake. Locked briefly, never across an await.
+    met_founders: Mutex<BTreeSet<NodeId>>,
 }
 
 impl Handshake {
+    /// Creates it for a member that has met no peer yet.
+    pub fn new(service: Arc<Shared>) -> Handshake {
+        Handshake { service, met_founders: Mutex::default() }
+    }
+
     /// Names a member as log lines do.
     pub fn label(&self, member: NodeId) -> String {
         label(&self.service.published.load().known_members, member)
@@ -169,7 +177,35 @@ impl Handshake {
         if is_member == Err(NoPeer::Unknown) {
             return Err(format!("{from:x} is not a member of cluster {cluster}"));
         }
-        is_member.map_err(|_| format!("{from:x} is no longer a member of cluster {cluster}"))
+        is_member.map_err(|_| format!("{from:x} is no longer a member of cluster {cluster}"))?;
+        self.check_founders(&published, hello)
+    }
+
+    /// Implements `--wait-for-founders` for a valid handshake: without streams, there are no votes.
+    /// A survivor never counts as met, because it has admitted another log of this member.
+    fn check_founders(&self, published: &ReadState, hello: &Hello) -> Result<(), String> {
+        let (own, founders) = (published.status.id, &self.cluster().first);
+        let is_founding = self.service.config.bootstrap.waits_for_founders
+            && published.logs.admitted.is_empty()
+            && founders.iter().any(|it| it.id == own);
+        // Entry 1 proves no leader, because a restore writes it.
+        let has_had_leader = hello.standing.as_ref().is_some_and(|peer| peer.commit > 1);
+        if !is_founding || has_had_leader {
+            return Ok(());
+        }
+        let mut met = self.met_founders.lock().unwrap_or_else(PoisonError::into_inner);
+        met.extend([own, NodeId(hello.from)]);
+        let missing = founders.iter().filter(|it| !met.contains(&it.id));
+        let missing = Vec::from_iter(missing.map(|it| self.label(it.id)));
+        if missing.is_empty() {
+            return Ok(());
+        }
+        Err(format!(
+            "a new cluster needs all of its founders, and {} still waits for {}; start them. If the \
+             cluster has run before, they may hold its data: see docs/recovery.md",
+            self.label(own),
+            missing.join(", ")
+        ))
     }
 }
 

@@ -80,8 +80,7 @@ impl Transport {
         inbox: NodeInbox,
         other_calls: OtherCalls,
     ) -> Transport {
-        let (setup, handshake) =
-            (Arc::clone(&service.setup), Handshake { service: Arc::clone(service) });
+        let (setup, handshake) = (Arc::clone(&service.setup), Handshake::new(Arc::clone(service)));
         let own = setup.cluster.own.into();
         Transport { inner: Arc::new(Inner { setup, own, outgoing, inbox, handshake, other_calls }) }
     }
