@@ -127,6 +127,15 @@ lost_machine_is_replaced() {
     raft-kv status
 }
 
+bundle_of_the_replaced_member_is_refused() {
+    on m3 rm -r /var/lib/raft-kv /etc/raft-kv/member
+    ip link set port3 up
+    wait_until on m3 ': </dev/tcp/10.0.0.1/2379'
+    fails_with "the bundle is outdated" ssh root@10.0.0.3 raft-kv setup install m3.bundle
+    on m3 '[ ! -e /etc/raft-kv/member ] && [ ! -e /var/lib/raft-kv ]'
+    has_voters "m1 m2 m4"
+}
+
 backup_is_restored() {
     raft-kv backup now
     run_section "Restoring the backup"
@@ -141,6 +150,7 @@ checks=(
     ten_commands_give_a_secure_cluster
     repetition_and_renewal_restart_nothing
     lost_machine_is_replaced
+    bundle_of_the_replaced_member_is_refused
     backup_is_restored
 )
 for check in "${checks[@]}"; do

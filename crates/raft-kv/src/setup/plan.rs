@@ -32,7 +32,7 @@ pub struct Member {
     /// The client port. The peer port is the next one.
     pub port: u16,
     pub is_founder: bool,
-    /// The names of its predecessors, latest first. Some of them may never have joined.
+    /// The [`Member::entry`] of each predecessor, latest first. Some may never have joined.
     pub replaces: Vec<String>,
 }
 
@@ -71,7 +71,9 @@ impl Plan {
 
     /// Adds a member, unless an earlier run with the same arguments has done so.
     pub fn add(&mut self, mut new: Member, replace: Option<String>) -> Result<(), String> {
-        let has_replaced = |it: &Member| replace.iter().all(|old| it.replaces.contains(old));
+        let has_replaced = |it: &Member| {
+            replace.iter().all(|old| it.replaces.iter().any(|entry| name_of(entry) == old.as_str()))
+        };
         if self.members.iter().any(|it| it.entry() == new.entry() && has_replaced(it)) {
             return Ok(());
         }
@@ -80,12 +82,13 @@ impl Plan {
                 let names = Vec::from_iter(self.members.iter().map(|it| it.name.as_str()));
                 return Err(format!("--replace {name} must name one of {}", names.join(", ")));
             };
-            new.replaces = self.members.remove(place).replaces;
-            new.replaces.insert(0, name);
+            let old = self.members.remove(place);
+            new.replaces = vec![old.entry()];
+            new.replaces.extend(old.replaces);
         }
         // A name that is used again no longer stands for a lost member.
         for member in &mut self.members {
-            member.replaces.retain(|name| *name != new.name);
+            member.replaces.retain(|entry| name_of(entry) != new.name);
         }
         self.members.push(Member { is_founder: false, ..new });
         self.check_members().map_err(|why| format!("{why}, or name a lost member with --replace"))
@@ -224,6 +227,11 @@ impl Member {
     }
 }
 
+/// Returns the name in a [`Member::entry`].
+fn name_of(entry: &str) -> &str {
+    entry.split_once('=').map_or(entry, |(name, _)| name)
+}
+
 pub fn location(url: &str) -> Result<Location, String> {
     Location::parse(url).map_err(|why| format!("invalid backup URL: {why}"))
 }
@@ -269,8 +277,8 @@ mod tests {
         for (new, old) in [("m2=wrong", "m1"), ("m2=b", "m2"), ("m2=b", "m2")] {
             plan.add(member(new), Some(old.to_owned())).unwrap();
         }
-        assert_eq!(plan.members[0].replaces, ["m2", "m1"]);
+        assert_eq!(plan.members[0].replaces, ["m2=https://wrong:2380", "m1=https://a:2380"]);
         plan.add(member("m1=a"), None).unwrap();
-        assert_eq!(plan.members[0].replaces, ["m2"]);
+        assert_eq!(plan.members[0].replaces, ["m2=https://wrong:2380"]);
     }
 }

@@ -3,13 +3,14 @@
 use std::path::Path;
 
 use proto::authpb::{Role, User, UserAddOptions};
+use proto::etcdserverpb::Member as Listed;
 use replica::{Auth, Dataset, EtcdAuth};
 use server::cluster::{Cluster, peer_urls};
 use server::identity::{Id, member_id};
 use server::{DataDir, RestoreTarget};
 
 use super::bundle::Bundle;
-use super::plan::Member;
+use super::plan::{Member, Plan};
 use super::probe::{self, ProbeError, member_list};
 use crate::cert::MEMBER_CN;
 
@@ -69,9 +70,8 @@ impl Start {
         for peer in bundle.peers() {
             match member_list(bundle, peer) {
                 Ok(list) => {
-                    let is_listed =
-                        |name: &&String| list.members.iter().any(|it| it.name == **name);
-                    return Ok(Start::Join(bundle.member.replaces.iter().find(is_listed).cloned()));
+                    return predecessor(&bundle.plan, &bundle.member, &list.members)
+                        .map(Start::Join);
                 }
                 Err(error) => faults += &format!("\n  {}: {error}", peer.client_url()),
             }
@@ -156,6 +156,36 @@ fn refuse_outdated_data(bundle: &Bundle, stored: &Cluster, data_dir: &Path) -> R
     Ok(())
 }
 
+/// Returns the name of the listed member that `own` replaces.
+///
+/// Fails if `own` would be added to a cluster with a member that the plan lacks, because that may be
+/// its successor. The cluster itself remembers only the ids of replaced members.
+fn predecessor(plan: &Plan, own: &Member, listed: &[Listed]) -> Result<Option<String>, String> {
+    let find = |entry: &str| listed.iter().find(|it| has_entry(it, entry));
+    let mut known = Vec::from_iter(plan.members.iter().map(Member::entry));
+    known.extend(plan.members.iter().flat_map(|it| it.replaces.clone()));
+    let unknown = listed.iter().find(|it| !known.iter().any(|entry| has_entry(it, entry)));
+    if let Some(unknown) = unknown.filter(|_| find(&own.entry()).is_none()) {
+        return Err(format!(
+            "the bundle is outdated: it lacks the member {} at {}, which may have replaced {}. To \
+             add this machine, run `raft-kv setup member` for it and for any member that \
+             cluster.json lacks, and install the new bundle",
+            unknown.name,
+            unknown.peer_urls.join(","),
+            own.name
+        ));
+    }
+    Ok(own.replaces.iter().find_map(|entry| find(entry.as_str())).map(|it| it.name.clone()))
+}
+
+/// Compares a listed member with a [`Member::entry`]. It may have no name before its first start.
+fn has_entry(listed: &Listed, entry: &str) -> bool {
+    entry.split_once('=').is_some_and(|(name, url)| {
+        (listed.name.is_empty() || listed.name == name)
+            && listed.peer_urls.iter().any(|it| it == url)
+    })
+}
+
 /// Returns whether a peer reports that the cluster has had a leader. Fails if another cluster runs
 /// at a peer's address.
 fn has_survivor(bundle: &Bundle) -> Result<bool, String> {
@@ -175,4 +205,32 @@ fn has_survivor(bundle: &Bundle) -> Result<bool, String> {
         }
     }
     Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bundle_replaces_its_predecessor_and_is_refused_beside_a_successor() {
+        let member = |given: &str| Member::parse(given).unwrap();
+        let mut plan =
+            Plan::new(vec![member("m1=a"), member("m2=b")], None, String::new()).unwrap();
+        plan.add(member("m2=c"), Some("m2".to_owned())).unwrap();
+        let listed = |it: Member| Listed {
+            peer_urls: vec![it.peer_url()],
+            name: it.name,
+            ..Listed::default()
+        };
+        let join = |cluster: &str| {
+            let list = Vec::from_iter(cluster.split(' ').map(member).map(listed));
+            predecessor(&plan, &plan.members[1], &list)
+        };
+        assert_eq!(join("m1=a m2=b"), Ok(Some("m2".to_owned())));
+        assert_eq!(join("m1=a"), Ok(None));
+        assert_eq!(join("m1=a m2=c m3=d"), Ok(None));
+        for cluster in ["m1=a m2=d", "m1=a m3=c", "m1=a m3=d"] {
+            assert!(join(cluster).unwrap_err().contains("outdated"), "{cluster}");
+        }
+    }
 }
