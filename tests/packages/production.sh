@@ -13,7 +13,12 @@ page="$PWD/docs/production.md"
 
 # ssh root@10.0.0.N COMMAND...
 ssh() {
-    on "m${1##*.}" "cd /root && ${*:2}"
+    local machine="m${1##*.}"
+    on "$machine" "cd /root && ${*:2}" | tee "$folder/output" || return
+    # A successful installation claims that the member serves, unless the last founder is missing.
+    if [[ "$*" == *"setup install"* ]] && ! grep -q "it waits for .*m3" "$folder/output"; then
+        has "$machine" SubState running
+    fi
 }
 
 # scp FILE root@10.0.0.N:
@@ -144,6 +149,15 @@ backup_is_restored() {
     fails_with "permission denied" as_shop user list
 }
 
+installation_without_a_majority_shows_progress_and_fails() {
+    local n
+    for n in 1 2 4; do
+        on "m$n" systemctl stop raft-kv
+    done
+    fails_with "Waiting for m1: it has no leader" on m1 raft-kv setup install /root/m1.bundle
+    ssh root@10.0.0.2 "raft-kv setup install m2.bundle"
+}
+
 checks=(
     machines_boot_and_install_the_package
     wrong_machine_and_unwritable_backup_change_nothing
@@ -152,6 +166,7 @@ checks=(
     lost_machine_is_replaced
     bundle_of_the_replaced_member_is_refused
     backup_is_restored
+    installation_without_a_majority_shows_progress_and_fails
 )
 for check in "${checks[@]}"; do
     echo "-- $check (at $SECONDS s)"

@@ -91,6 +91,7 @@ use failure::Failure;
 pub use file_report::{FileReport, report_on_file};
 pub use follow::{FollowCommand, follow};
 pub use import::{Import, import};
+pub use member_status::lag_in_words;
 pub use moment::{Moment, local_time, parse_time};
 use observers::Shared;
 pub use progress::Progress;

@@ -130,7 +130,8 @@ fn state(member: &MemberStatus) -> String {
     member.state().as_str_name().to_lowercase()
 }
 
-fn lag_in_words(member: &MemberStatus) -> String {
+/// Describes how far a member is behind, and when it will have caught up.
+pub fn lag_in_words(member: &MemberStatus) -> String {
     let Lag { entries, entries_per_second, bytes, bytes_per_second, milliseconds } =
         match member.lag {
             _ if member.state() == MemberState::Gone => return "safe to stop".to_owned(),

@@ -8,6 +8,7 @@ mod install;
 mod machine;
 mod plan;
 mod probe;
+mod readiness;
 mod settings;
 mod start;
 

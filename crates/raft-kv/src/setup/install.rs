@@ -5,7 +5,6 @@ use std::io::{self, Write as _};
 use std::net::{TcpListener, ToSocketAddrs as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use archive::Archive;
 use tempfile::NamedTempFile;
@@ -14,7 +13,7 @@ use super::bundle::Bundle;
 use super::files::{self, Files, Readers, cannot_write};
 use super::machine::Machine;
 use super::start::{Start, first_state, target_flags};
-use super::{plan, settings};
+use super::{plan, readiness, settings};
 use crate::restore::{Interrupt, write_directory};
 
 /// The installed file that identifies the cluster.
@@ -131,10 +130,16 @@ impl Installation<'_> {
         if (has_new_settings || has_new_key) && machine.is_serving() {
             report += "The changed settings apply after `systemctl restart raft-kv`.\n";
         }
-        // The first founder cannot serve before the next one is installed.
-        let seconds = if matches!(start, Start::Join(_) | Start::Restore) { 60 } else { 3 };
-        report += &machine.start(Duration::from_secs(seconds))?;
-        Ok(report)
+        crate::backup::print(report)?;
+        if options.root.is_some() {
+            return Ok(format!(
+                "Run `raft-kv server` with the variables of member.env and join.env in {folder}.\n"
+            ));
+        }
+        machine.start()?;
+        let may_found =
+            bundle.member.is_founder && matches!(start, Start::Found(_) | Start::Resume);
+        readiness::wait(machine, bundle, may_found)
     }
 
     /// Checks that the machine can take the bundle's identity. Returns whether it has had a bundle

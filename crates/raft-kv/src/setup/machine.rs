@@ -3,8 +3,7 @@
 use std::os::unix::fs::lchown;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
-use std::{env, fs, io, thread};
+use std::{env, fs, io};
 
 use super::files::Readers;
 
@@ -102,15 +101,13 @@ impl Machine {
         self.service.is_some() && property("SubState").is_ok_and(|state| state == "running")
     }
 
-    /// Enables the service, and starts it unless it is serving. Returns a report once it serves,
-    /// or after `timeout`.
-    pub fn start(&self, timeout: Duration) -> Result<String, String> {
-        if self.service.is_none() {
-            let folder = self.folder.display();
-            return Ok(format!(
-                "Run `raft-kv server` with the variables of member.env and join.env in {folder}.\n"
-            ));
-        }
+    /// Returns whether the member has exited with an error since [`Machine::start`].
+    pub fn has_failed(&self) -> Result<bool, String> {
+        Ok(matches!(property("SubState")?.as_str(), "failed" | "auto-restart"))
+    }
+
+    /// Enables the service, and starts it unless it is serving. Does not wait.
+    pub fn start(&self) -> Result<(), String> {
         output("systemctl", &["daemon-reload"])?;
         output("systemctl", &["enable", SERVICE])?;
         if !self.is_serving() {
@@ -119,20 +116,7 @@ impl Machine {
             let _ = output("systemctl", &["reset-failed", SERVICE]);
             output("systemctl", &["start", "--no-block", SERVICE])?;
         }
-        let began = Instant::now();
-        while began.elapsed() < timeout {
-            match property("SubState")?.as_str() {
-                "running" => return Ok("The member is running.\n".to_owned()),
-                "failed" | "auto-restart" => {
-                    return Err("the bundle is installed, but the member has exited; see \
-                                `journalctl -u raft-kv`"
-                        .to_owned());
-                }
-                _ => thread::sleep(Duration::from_millis(200)),
-            }
-        }
-        Ok("The member is starting, and serves once a majority runs and it has their data.\n"
-            .to_owned())
+        Ok(())
     }
 }
 
