@@ -43,7 +43,7 @@ pub enum Command {
 #[command(after_help = "Examples:
   cargo run --release -p bench -- compare
   cargo run --release -p bench -- compare --only put-64 put-256 --etcd /usr/bin/etcd
-  cargo run --release -p bench -- compare --only headline --rounds 5 --write-docs
+  cargo run --release -p bench -- compare --only manual --rounds 5 --write-docs
 
 Names for --only:
   rows       put, get, sget, range, count, txn, mixed, each also with its clients (put-64);
@@ -59,8 +59,9 @@ Names for --only:
   others     limits, keys, values, failover, overwrites, restart, restart-1m, restart-10m;
              large-store, which runs only when it is named
   headline   limits, put-1, put-16, put-64, put-256, get-256, put-64-16k, failover, restart-1m,
-             restart-10m, watch-prefix, kubernetes; and one round of member-join, one-client,
-             memory, cloud-regions-3 and cloud-silent-leader, unless they are named too")]
+             restart-10m, watch-prefix, kubernetes, member-join, one-client, memory,
+             cloud-regions-3, cloud-silent-leader
+  manual     headline, and all other generated figures of the manual; needs root")]
 pub struct Compare {
     #[command(flatten)]
     pub setup: Setup,
@@ -70,7 +71,7 @@ pub struct Compare {
     /// Only the measurements with these names
     #[arg(long, num_args = 1.., value_name = "NAME")]
     pub only: Vec<String>,
-    /// Number of paired rounds of each row and scenario; the summary has their medians
+    /// Number of paired rounds of each row and scenario; tables have their median and range
     #[arg(long, value_name = "N", default_value = "1")]
     pub rounds: NonZeroUsize,
     /// Number of puts at full speed of `overwrites`
@@ -85,7 +86,8 @@ pub struct Compare {
     /// Directory for the results [default: target/compare]
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
-    /// Write the results into docs/performance.md, docs/reference/benchmarks.md and README.md
+    /// Write the results into docs/performance.md, docs/reference/benchmarks.md and README.md;
+    /// needs at least three rounds
     #[arg(long)]
     pub write_docs: bool,
 }

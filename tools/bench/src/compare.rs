@@ -24,12 +24,19 @@ use crate::{interrupt, machine, measure, report};
 
 /// Most measurements of one row, the first included.
 const ATTEMPTS_MAX: usize = 3;
+/// Minimum number of rounds of a published figure.
+const PUBLISHED_ROUNDS_MIN: usize = 3;
 
 /// Runs all measurements, prints and writes the results, and deletes the members' data.
 pub fn run(options: &Compare) -> Result {
     interrupt::listen()?;
     let settings = Settings::of(options);
     let selection = Selection::new(&options.only, &settings)?;
+    if options.write_docs && settings.rounds < PUBLISHED_ROUNDS_MIN {
+        return Err(Error(format!(
+            "--write-docs needs the spread of each figure; use --rounds {PUBLISHED_ROUNDS_MIN} or more"
+        )));
+    }
     let programs = Programs::find(options)?;
     let out = options.out.clone().unwrap_or(target()?.join("compare"));
     std::fs::create_dir_all(&out).context(out.display())?;
@@ -37,6 +44,7 @@ pub fn run(options: &Compare) -> Result {
     let mut findings = Findings::new(settings.full, machine::look(&testbed));
     report::text::machine(&findings.machine);
     let done = measure(&testbed, &settings, &selection, &mut findings);
+    findings.rows.sort_by_key(|(row, _)| selection.rows.iter().position(|other| other == row));
     findings.incomplete = done.as_ref().err().map(ToString::to_string);
     report::write(&findings, &out)?;
     if settings.rounds > 1 {
@@ -64,22 +72,22 @@ fn measure(
         }
         Ok(())
     };
-    if selection.has_limits {
-        then(limits(testbed, settings, findings))?;
-    }
-    if !selection.rows.is_empty() {
-        for round in 0..settings.rounds {
+    for round in 0..settings.rounds {
+        if selection.has_limits {
+            then(limits(testbed, settings, findings))?;
+        }
+        if !selection.rows.is_empty() {
             then(rows(testbed, settings, &selection.rows, round, findings))?;
         }
-        findings.rows.sort_by_key(|(row, _)| selection.rows.iter().position(|other| other == row));
     }
-    for (scenario, rounds) in &selection.scenarios {
-        then(scenario_rounds(testbed, settings, scenario, *rounds, findings))?;
+    for scenario in &selection.scenarios {
+        then(scenario_rounds(testbed, settings, scenario, findings))?;
     }
     failed
 }
 
 fn limits(testbed: &Testbed, settings: &Settings, findings: &mut Findings) -> Result {
+    let (first_sync, first_commit) = (findings.syncs.len(), findings.commits.len());
     for writers in [1, 3] {
         findings.syncs.push(disk::measure(testbed, writers, settings.limit_time)?);
     }
@@ -87,11 +95,11 @@ fn limits(testbed: &Testbed, settings: &Settings, findings: &mut Findings) -> Re
         let found = bare_log_load::measure(testbed, in_flight, settings.limit_time)?;
         findings.commits.push(found);
     }
-    report::text::limits(findings);
+    report::text::limits(&findings.syncs[first_sync..], &findings.commits[first_commit..]);
     Ok(())
 }
 
-/// Measures one round of all rows, on new clusters. Only the first round has the empty server.
+/// Measures one round of all rows, on new clusters.
 fn rows(
     testbed: &Testbed,
     settings: &Settings,
@@ -101,7 +109,7 @@ fn rows(
 ) -> Result {
     let mut clusters = vec![testbed.start(System::RaftKv)?, testbed.start(System::Etcd)?];
     clusters.rotate_left(round % 2);
-    if round == 0 && rows.iter().any(Row::has_limit) {
+    if rows.iter().any(Row::has_limit) {
         clusters.push(testbed.start(System::Empty)?);
     }
     for cluster in clusters.iter_mut().filter(|cluster| cluster.system != System::Empty) {
@@ -157,12 +165,11 @@ fn scenario_rounds(
     testbed: &Testbed,
     settings: &Settings,
     scenario: &Scenario,
-    rounds: usize,
     findings: &mut Findings,
 ) -> Result {
     let (name, mut systems) = (scenario.name, scenario.systems.to_vec());
     let mut outcome = Ok(());
-    for _ in 0..rounds {
+    for _ in 0..settings.rounds {
         let mut found = Vec::new();
         for &system in &systems {
             let measured = failure_as_text(scenario.measure(testbed, &settings.scenarios, system))?;

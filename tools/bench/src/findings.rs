@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::number_format::count;
+use crate::number_format::{count, short};
 use crate::proc::Device;
 use crate::row::Row;
 use crate::system::System;
@@ -19,7 +19,7 @@ pub struct Findings {
     pub machine: Machine,
     /// Cores that three idle members use, by system.
     pub idle: Vec<(System, f64)>,
-    /// One entry for each round of each row; likewise in `scenarios`.
+    /// One entry for each round of each row; likewise in the next three fields.
     pub rows: Vec<(Row, PerSystem<Measurement>)>,
     pub syncs: Vec<Syncs>,
     pub commits: Vec<Commits>,
@@ -32,6 +32,17 @@ pub struct Findings {
 /// shown.
 #[derive(Clone)]
 pub struct Machine(pub Vec<(&'static str, String)>);
+
+impl Machine {
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.0.iter().find(|(other, _)| *other == name).map(|(_, value)| value.as_str())
+    }
+
+    /// Whether the measured `raft-kv` is profile-guided, as the binary of the packages is.
+    pub fn has_packaged_binary(&self) -> bool {
+        self.get("raft-kv").is_some_and(|version| version.contains("profile-guided"))
+    }
+}
 
 /// The results of a scenario.
 pub struct ScenarioFindings {
@@ -57,6 +68,8 @@ pub struct Figure {
     pub value: f64,
     pub show: fn(f64) -> String,
     pub higher_is_better: bool,
+    /// Whether the value is a quotient for which 1 means no difference.
+    pub is_relative: bool,
     /// Whether summaries, and thus the documents, leave the figure out.
     pub is_detail: bool,
     /// The values that `value` summarizes, in its unit and in the order of time; often none.
@@ -67,12 +80,25 @@ impl Figure {
     /// Creates a cost, such as a time or a size: lower is better.
     pub fn new(name: impl Into<String>, value: f64, show: fn(f64) -> String) -> Figure {
         let (name, series) = (name.into(), Vec::new());
-        Figure { name, value, show, higher_is_better: false, is_detail: false, series }
+        Figure {
+            name,
+            value,
+            show,
+            higher_is_better: false,
+            is_relative: false,
+            is_detail: false,
+            series,
+        }
     }
 
     /// Creates a throughput: higher is better.
     pub fn rate(name: &str, value: f64) -> Figure {
         Figure { higher_is_better: true, ..Figure::new(name, value, count) }
+    }
+
+    /// Creates a cost with a feature, divided by the cost without it.
+    pub fn relative(name: &str, value: f64) -> Figure {
+        Figure { is_relative: true, ..Figure::new(name, value, short) }
     }
 
     pub fn detail(self) -> Figure {
@@ -204,6 +230,14 @@ impl Findings {
             scenarios: Vec::new(),
             incomplete: None,
         }
+    }
+
+    /// Returns the number of rounds, including failed ones. Rounds of one row must be adjacent.
+    pub fn rounds(&self) -> usize {
+        let rows = self.rows.chunk_by(|one, next| one.0 == next.0).map(<[_]>::len);
+        let scenarios =
+            self.scenarios.chunk_by(|one, next| one.name == next.name && one.title == next.title);
+        rows.chain(scenarios.map(<[_]>::len)).max().unwrap_or(1)
     }
 }
 

@@ -10,7 +10,7 @@ use crate::cluster::Testbed;
 use crate::error::{Error, Result};
 use crate::findings::Machine;
 use crate::proc;
-use crate::programs::{root, version, version_and_build};
+use crate::programs::{reported_commit, root, version, version_and_build};
 
 /// File systems in memory, where a sync does nothing.
 const IN_MEMORY: [&str; 2] = ["tmpfs", "ramfs"];
@@ -27,7 +27,7 @@ pub fn look(testbed: &Testbed) -> Machine {
         ("kernel", line("/proc/sys/kernel/osrelease")),
         ("disk", disk(testbed)),
         ("raft-kv", version_and_build(&raft_kv)),
-        ("commit", commit()),
+        ("commit", commit(&raft_kv)),
         ("etcd", version(&programs.etcd, "--version")),
         ("date", date(SystemTime::now())),
     ])
@@ -77,13 +77,13 @@ fn memory() -> String {
     format!("{:.1} GiB", kib as f64 / f64::from(1 << 20))
 }
 
-/// The commit that this program was built from; with a `+` if files differ from it.
-fn commit() -> String {
+/// Returns the commit of the measured binary, with a `+` if the checkout has uncommitted changes.
+fn commit(raft_kv: &[String]) -> String {
     let git = |arguments: &[&str]| {
         let output = Command::new("git").args(arguments).current_dir(root()).output().ok()?;
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
     };
-    let Some(commit) = git(&["rev-parse", "--short=10", "HEAD"]) else { return "?".to_owned() };
+    let Some(commit) = reported_commit(raft_kv) else { return "?".to_owned() };
     let changed = git(&["status", "--porcelain"]).is_some_and(|changes| !changes.is_empty());
     if changed { commit + "+" } else { commit }
 }

@@ -10,7 +10,7 @@ use crate::interrupt;
 use crate::system::System;
 
 /// Timeout for a build: link-time optimization, or all of etcd on a cold cache.
-const BUILD_LIMIT: Duration = Duration::from_secs(900);
+const BUILD_LIMIT: Duration = Duration::from_secs(2400);
 
 /// Paths and command lines of the programs, without the arguments of a single member.
 pub struct Programs {
@@ -147,6 +147,12 @@ pub fn version_and_build(raft_kv: &[String]) -> String {
     let text = printed(raft_kv, "--version");
     let build = text.lines().find_map(|line| line.strip_prefix("build: "));
     version(raft_kv, "--version") + &build.map(|it| format!(", {it}")).unwrap_or_default()
+}
+
+/// Returns the first ten digits of the commit that a `raft-kv` binary reports.
+pub fn reported_commit(raft_kv: &[String]) -> Option<String> {
+    let text = printed(raft_kv, "--version");
+    text.lines().find_map(|line| line.strip_prefix("commit: ")?.get(..10)).map(str::to_owned)
 }
 
 /// Returns the standard output of a program with one flag; empty if it cannot be started.

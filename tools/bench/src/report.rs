@@ -1,5 +1,6 @@
 //! Writes the results for people and for programs.
 
+mod caption;
 mod distance;
 pub mod docs;
 mod json;
@@ -7,6 +8,7 @@ mod lines;
 mod markdown;
 mod plot;
 mod plots;
+mod spread;
 pub mod text;
 
 use std::path::Path;

@@ -18,7 +18,7 @@ mod watches;
 
 use std::path::Path;
 
-use self::Group::{Cloud, Costs, Headline, HeadlineOnce, Usual};
+use self::Group::{Cloud, Costs, Headline, Usual};
 use self::costs::{backups, gateway, sharing, users};
 use self::failover::Failure;
 use crate::cluster::{Delays, Layout, Testbed, Transport};
@@ -44,18 +44,15 @@ pub fn all(settings: &Settings) -> Vec<Scenario> {
 
     let values = settings.value_bytes.iter().map(|&value_bytes| {
         row("values", &[Usual], format!("Puts of {}, by size of values", size(1, value_bytes)))
-            .once()
             .run(move |site| scaling::values(site, value_bytes, windows))
     });
     let keys = settings.keys.iter().map(|&keys| {
         row("keys", &[Usual], format!("{} keys", round(keys)))
-            .once()
             .run(move |site| scaling::keys(site, keys, keys_windows))
     });
     let restart = |name, groups, keys, systems| {
         row(name, groups, format!("Restart with {} keys", round(keys)))
             .of(systems)
-            .once()
             .required()
             .run(move |site| restart::measure(site, keys, restart_rounds))
     };
@@ -66,8 +63,7 @@ pub fn all(settings: &Settings) -> Vec<Scenario> {
             .run(move |site| cloud::measure(site, delays))
     };
     let others = [
-        row("failover", &[Usual, Headline], format!("Failover, {failover_rounds} rounds"))
-            .once()
+        row("failover", &[Usual, Headline], format!("Failover, {failover_rounds} kills"))
             .required()
             .run(move |site| failover::measure(site, failover_rounds, Failure::Killed)),
         restart("restart", &[Usual], settings.restart_keys, systems),
@@ -75,7 +71,6 @@ pub fn all(settings: &Settings) -> Vec<Scenario> {
         restart("restart-10m", &[Headline], 10 * settings.large_restart_keys, RAFT_KV),
         row("overwrites", &[Usual], format!("Overwriting {} keys", number(overwriting.keys)))
             .of(systems)
-            .once()
             .run(move |site| overwrites::measure(site, &overwriting)),
         row("watch-one-key", &[Usual], format!("{watchers} watchers of one key"))
             .run(|site| block_on(watches::one_key(site))),
@@ -102,17 +97,17 @@ pub fn all(settings: &Settings) -> Vec<Scenario> {
             .run(|site| block_on(leases::expiry(site))),
         row("lease-revoke", &[Usual], leases::revoke_title(&sizes))
             .run(|site| block_on(leases::revoke(site))),
-        row("member-join", &[Usual, HeadlineOnce], members::join_title(&sizes)).run(members::join),
+        row("member-join", &[Usual, Headline], members::join_title(&sizes)).run(members::join),
         row("member-replace", &[Usual], "Replacing each member in turn").run(members::replace),
         row("member-restart", &[Usual], "Rolling restart").run(members::restart),
-        row("one-client", &[Usual, HeadlineOnce], one_client::title(&sizes))
+        row("one-client", &[Usual, Headline], one_client::title(&sizes))
             .run(|site| block_on(one_client::measure(site))),
         row("steady-200", &[Usual], "Puts of 2 KiB at a steady 200/s")
             .run(|site| steady_rate::measure(site, 200)),
         row("steady-2000", &[Usual], "Puts of 2 KiB at a steady 2,000/s")
             .run(|site| steady_rate::measure(site, 2000)),
         // etcd's resident memory is mostly its mapped file, which the kernel may evict.
-        row("memory", &[Usual, HeadlineOnce], memory::title(&sizes))
+        row("memory", &[Usual, Headline], memory::title(&sizes))
             .of(RAFT_KV)
             .run(|site| block_on(memory::measure(site))),
         row("cost-users", &[Costs], format!("Mutual TLS with one or {tenants} users"))
@@ -151,14 +146,13 @@ pub fn all(settings: &Settings) -> Vec<Scenario> {
             .run(following::standby),
         cloud("cloud-zones-3", &[Cloud], 3, cloud::ZONES),
         cloud("cloud-zones-5", &[Cloud], 5, cloud::ZONES),
-        cloud("cloud-regions-3", &[Cloud, HeadlineOnce], 3, cloud::REGIONS),
+        cloud("cloud-regions-3", &[Cloud, Headline], 3, cloud::REGIONS),
         cloud("cloud-regions-5", &[Cloud], 5, cloud::REGIONS),
         row(
             "cloud-silent-leader",
-            &[Cloud, HeadlineOnce],
-            format!("Paused leader, {failover_rounds} rounds"),
+            &[Cloud, Headline],
+            format!("Paused leader, {failover_rounds} pauses"),
         )
-        .once()
         .run(move |site| failover::measure(site, failover_rounds, Failure::Paused)),
     ];
     values.chain(others).chain(keys).collect()
@@ -166,8 +160,8 @@ pub fn all(settings: &Settings) -> Vec<Scenario> {
 
 /// Returns the names of the scenarios that the manual has apart from the main results.
 pub fn own_sections() -> Vec<&'static str> {
-    let is_main = |it: &Scenario| it.groups.contains(&Usual) || it.groups.contains(&Headline);
-    all(&QUICK).into_iter().filter(|it| !is_main(it)).map(|it| it.name).collect()
+    let is_apart = |it: &Scenario| matches!(it.groups, [] | [Costs | Cloud, ..]);
+    all(&QUICK).into_iter().filter(is_apart).map(|it| it.name).collect()
 }
 
 /// A set of scenarios that are selected together.
@@ -176,8 +170,6 @@ pub enum Group {
     /// Selected by a run without `--only`.
     Usual,
     Headline,
-    /// Selected by `headline` too, but for one round only, because they take long.
-    HeadlineOnce,
     Costs,
     Cloud,
 }
@@ -190,8 +182,6 @@ pub struct Scenario {
     pub title: String,
     /// The systems that get figures.
     pub systems: &'static [System],
-    /// Whether the scenario has one round, whatever `--rounds` is.
-    pub is_once: bool,
     /// Whether a failure fails the whole run, instead of being listed in its report.
     pub is_required: bool,
     /// The system of the site's cluster, if the scenario measures a follower of that cluster.
@@ -236,7 +226,6 @@ fn row(name: &'static str, groups: &'static [Group], title: impl Into<String>) -
         groups,
         title: title.into(),
         systems: &BOTH,
-        is_once: false,
         is_required: false,
         source: None,
         layout: Layout::USUAL,
@@ -249,10 +238,6 @@ fn row(name: &'static str, groups: &'static [Group], title: impl Into<String>) -
 impl Scenario {
     fn of(self, systems: &'static [System]) -> Scenario {
         Scenario { systems, ..self }
-    }
-
-    fn once(self) -> Scenario {
-        Scenario { is_once: true, ..self }
     }
 
     fn required(self) -> Scenario {

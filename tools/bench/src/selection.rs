@@ -14,12 +14,31 @@ const GROUPS: [(&str, Group); 3] =
 const HEADLINE: [&str; 7] =
     ["limits", "put-1", "put-16", "put-64", "put-256", "get-256", "put-64-16k"];
 
+/// The names that `manual` stands for: all generated figures of the manual.
+const MANUAL: [&str; 16] = [
+    "headline",
+    "costs",
+    "cloud",
+    "get-1",
+    "range-64",
+    "txn-64",
+    "put-64-2k",
+    "watch-one-key",
+    "lease-renewals",
+    "member-restart",
+    "steady-200",
+    "steady-2000",
+    "large-store",
+    "follow-etcd",
+    "follow-large",
+    "follow-standby",
+];
+
 /// The selected measurements, in the order in which they run.
 pub struct Selection {
     pub has_limits: bool,
     pub rows: Vec<Row>,
-    /// Each scenario with its number of rounds.
-    pub scenarios: Vec<(Scenario, usize)>,
+    pub scenarios: Vec<Scenario>,
 }
 
 impl Selection {
@@ -30,6 +49,9 @@ impl Selection {
             return Err(Error(format!("there is no measurement called {name}: see --help")));
         }
         let mut names: Vec<&str> = only.iter().map(String::as_str).collect();
+        if names.contains(&"manual") {
+            names.extend(MANUAL);
+        }
         let groups = GROUPS.into_iter().filter(|(name, _)| names.contains(name));
         let mut groups: Vec<Group> = groups.map(|(_, group)| group).collect();
         if only.is_empty() {
@@ -37,8 +59,7 @@ impl Selection {
             names.push("limits");
             groups.push(Group::Usual);
         }
-        let is_headline = groups.contains(&Group::Headline);
-        if is_headline {
+        if groups.contains(&Group::Headline) {
             names.extend(HEADLINE);
         }
         let usual = if settings.full { Row::all() } else { Row::few() };
@@ -46,12 +67,9 @@ impl Selection {
             names.contains(&row.name().as_str())
                 || names.contains(&row.load.kind.name()) && usual.contains(row)
         });
-        let scenarios = scenarios.into_iter().filter_map(|scenario| {
-            let is_named = names.iter().any(|name| scenario.is_named(name))
-                || groups.iter().any(|group| scenario.groups.contains(group));
-            let is_implied = is_headline && scenario.groups.contains(&Group::HeadlineOnce);
-            let rounds = if is_named && !scenario.is_once { settings.rounds } else { 1 };
-            (is_named || is_implied).then_some((scenario, rounds))
+        let scenarios = scenarios.into_iter().filter(|scenario| {
+            names.iter().any(|name| scenario.is_named(name))
+                || groups.iter().any(|group| scenario.groups.contains(group))
         });
         Ok(Selection {
             has_limits: names.contains(&"limits"),
@@ -62,7 +80,7 @@ impl Selection {
 }
 
 fn is_known(name: &str, scenarios: &[Scenario]) -> bool {
-    name == "limits"
+    matches!(name, "limits" | "manual")
         || GROUPS.iter().any(|(group, _)| *group == name)
         || LoadKind::ALL.iter().any(|kind| kind.name() == name)
         || Row::all().iter().any(|row| row.name() == name)
@@ -81,14 +99,12 @@ mod tests {
         Selection::new(&only.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>(), settings)
     }
 
-    /// Returns the name and the rounds of each selected scenario.
-    fn rounds(only: &[&str], settings: &Settings) -> Vec<(&'static str, usize)> {
-        let scenarios = selection(only, settings).unwrap().scenarios;
-        scenarios.iter().map(|(scenario, rounds)| (scenario.name, *rounds)).collect()
+    fn scenario_names(only: &[&str]) -> Vec<&'static str> {
+        selection(only, &QUICK).unwrap().scenarios.iter().map(|scenario| scenario.name).collect()
     }
 
     fn count(only: &[&str], prefix: &str) -> usize {
-        rounds(only, &QUICK).iter().filter(|(name, _)| name.starts_with(prefix)).count()
+        scenario_names(only).iter().filter(|name| name.starts_with(prefix)).count()
     }
 
     #[test]
@@ -96,7 +112,7 @@ mod tests {
         let one = selection(&["put-1000", "failover"], &QUICK).unwrap();
         assert_eq!(one.rows.iter().map(Row::name).collect::<Vec<_>>(), ["put-1000"]);
         assert!(!one.has_limits);
-        assert_eq!(rounds(&["put-1000", "failover"], &QUICK), [("failover", 1)]);
+        assert_eq!(scenario_names(&["put-1000", "failover"]), ["failover"]);
         let kind = selection(&["get"], &QUICK).unwrap();
         assert_eq!(kind.rows.len(), 3);
         assert_eq!(selection(&[], &FULL).unwrap().rows.len(), Row::all().len());
@@ -104,14 +120,13 @@ mod tests {
     }
 
     #[test]
-    fn headline_repeats_long_scenarios_only_if_they_are_named() {
-        assert!(HEADLINE.into_iter().all(|name| is_known(name, &[])));
-        let found = rounds(&["headline", "memory"], &Settings { rounds: 5, ..QUICK });
-        let once = ["failover", "restart-1m", "restart-10m"].map(|name| (name, 1));
-        assert_eq!(found[..3], once);
-        assert_eq!(found[3..5], [("watch-prefix", 5), ("kubernetes", 5)]);
-        assert_eq!(found[5..8], [("member-join", 1), ("one-client", 1), ("memory", 5)]);
-        assert_eq!(found[8..], [("cloud-regions-3", 1), ("cloud-silent-leader", 1)]);
+    fn manual_selects_the_headline_and_every_section() {
+        let all = scenarios::all(&QUICK);
+        assert!(HEADLINE.into_iter().chain(MANUAL).all(|name| is_known(name, &all)));
+        let found = scenario_names(&["manual"]);
+        for name in [scenario_names(&["headline"]), scenarios::own_sections()].concat() {
+            assert!(found.contains(&name), "{name}");
+        }
     }
 
     #[test]
@@ -128,7 +143,7 @@ mod tests {
 
     #[test]
     fn large_store_is_measured_only_if_it_is_named() {
-        let has = |only| rounds(only, &QUICK).contains(&("large-store", 1));
+        let has = |only| scenario_names(only).contains(&"large-store");
         assert_eq!(
             [has(&[]), has(&["costs", "headline"]), has(&["large-store"])],
             [false, false, true]
@@ -137,7 +152,7 @@ mod tests {
 
     #[test]
     fn released_name_control_plane_selects_kubernetes() {
-        assert_eq!(rounds(&["control-plane"], &QUICK), [("kubernetes", 1)]);
+        assert_eq!(scenario_names(&["control-plane"]), ["kubernetes"]);
     }
 
     #[test]

@@ -41,7 +41,6 @@ impl Settings {
         let usual = Settings::sized(&options.setup);
         Settings {
             rounds: options.rounds.get(),
-            restart_rounds: usual.restart_rounds.max(options.rounds.get()),
             systems: if options.without_etcd { &[System::RaftKv] } else { usual.systems },
             overwrites: OverwriteSettings {
                 keys: options.setup.keys.unwrap_or(usual.overwrites.keys),

@@ -3,16 +3,13 @@
 use std::fs;
 
 use super::markdown::{self, Extent, Page};
-use super::plots;
+use super::{caption, plots};
 use crate::error::{Context, Error, Result};
 use crate::findings::Findings;
 use crate::programs::root;
 
 const PERFORMANCE: &str = "docs/performance.md";
 const BENCHMARKS: &str = "docs/reference/benchmarks.md";
-
-/// Flags whose values are paths on the machine of the run.
-const PATH_FLAGS: [&str; 4] = ["--etcd", "--raft-kv", "--data", "--out"];
 
 /// Writes each scenario of `sections` into its own section. If the run has other figures, writes
 /// their summary, and the headline figures if it has them all.
@@ -42,7 +39,8 @@ pub fn write(mut findings: Findings, sections: &[&str]) -> Result {
 fn write_pages(findings: &Findings, section: Option<&str>) -> Result {
     let extent = if section.is_some() { Extent::Section } else { Extent::Summary };
     for (page, path) in [(Page::Guide, PERFORMANCE), (Page::Reference, BENCHMARKS)] {
-        let Some(mut text) = markdown::render_page(findings, &own_command(), extent, page) else {
+        let Some(mut text) = markdown::render_page(findings, &own_command(findings), extent, page)
+        else {
             continue;
         };
         if page == Page::Guide && section.is_none() {
@@ -55,11 +53,12 @@ fn write_pages(findings: &Findings, section: Option<&str>) -> Result {
 
 /// Renders the results of this run, with its command line.
 pub fn render(findings: &Findings, extent: Extent) -> String {
-    markdown::render(findings, &own_command(), extent)
+    markdown::render(findings, &own_command(findings), extent)
 }
 
-fn own_command() -> String {
-    command(std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()))
+fn own_command(findings: &Findings) -> String {
+    let arguments = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+    caption::command(arguments, &findings.machine)
 }
 
 /// Returns the marks around the figures of a section, or around all others.
@@ -73,24 +72,11 @@ fn marks(section: Option<&str>) -> [String; 2] {
 fn rewrite(path: &str, section: Option<&str>, new: &str) -> Result {
     let (document, marks) = (root().join(path), marks(section));
     let text = fs::read_to_string(&document).context(document.display())?;
-    let text = replaced(&text, &marks, new)
+    let text = replaced(&caption::expand_repeats(&text), &marks, new)
         .ok_or_else(|| Error(format!("{} has no marks: {}", document.display(), marks[0])))?;
-    fs::write(&document, text).context(document.display())?;
+    fs::write(&document, caption::shorten_repeats(&text)).context(document.display())?;
     println!("wrote {}", document.display());
     Ok(())
-}
-
-/// Returns the command line that repeats this run, without local paths.
-fn command(mut arguments: impl Iterator<Item = String>) -> String {
-    let mut command = "cargo run --release -p bench --".to_owned();
-    while let Some(word) = arguments.next() {
-        if PATH_FLAGS.contains(&word.as_str()) {
-            arguments.next();
-        } else if !word.split_once('=').is_some_and(|(flag, _)| PATH_FLAGS.contains(&flag)) {
-            command += &format!(" {word}");
-        }
-    }
-    command
 }
 
 fn replaced(text: &str, [begin, end]: &[String; 2], tables: &str) -> Option<String> {
@@ -111,12 +97,6 @@ mod tests {
         assert_eq!(new, format!("a\n{begin}\n\nnew\n\n{end}\nb\n"));
         assert_eq!(replaced(&new, own, "new\n").unwrap(), new);
         assert_eq!(replaced(&new, &marks(Some("cost-backup")), "new"), None);
-    }
-
-    #[test]
-    fn command_omits_local_paths() {
-        let words = "compare --etcd /e --keys=5 --out=/o --only put".split(' ').map(str::to_owned);
-        assert_eq!(command(words), "cargo run --release -p bench -- compare --keys=5 --only put");
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Pairs the figures of both systems, and joins their rounds.
 
+use super::spread::{NO_DIFFERENCE, Spread};
 use crate::findings::{Figure, Findings, Measurement, ScenarioFindings, median, noise, of};
 use crate::load::LoadKind;
 use crate::number_format::{bytes, count, micros, ratio, short};
@@ -33,30 +34,41 @@ impl Line {
 
     /// Returns how Raft-KV compares, or `None` if neither system was measured.
     pub fn standing(&self) -> Option<Standing> {
-        let ([ours, theirs], ratio) = (self.values(), self.ratio());
-        let is_worse = if self.figure.higher_is_better { ratio < 1.0 } else { ratio > 1.0 };
-        match (ours.is_nan(), theirs.is_nan()) {
+        let [ours, theirs] = self.spreads();
+        let is_worse = (ours.median < theirs.median) == self.figure.higher_is_better;
+        match (ours.median.is_nan(), theirs.median.is_nan()) {
             (true, true) => None,
             (true, false) | (false, true) => Some(Standing::OneSystem),
-            // Rounds of two zeros have no ratio, so a few others could outweigh them.
-            _ if is_worse && ours != theirs => Some(Standing::Behind),
+            _ if is_worse && !ours.overlaps(&theirs) => Some(Standing::Behind),
             _ => Some(Standing::AheadOrLevel),
         }
     }
 
-    /// Formats Raft-KV's value, etcd's value and their ratio.
+    /// Formats both systems' values with their ranges, and their ratio unless the ranges overlap.
     pub fn texts(&self) -> [String; 3] {
-        let [ours, theirs] = self.values().map(|value| figure_text(value, self.figure.show));
-        [ours, theirs, ratio(self.ratio(), 1.0)]
+        let [ours, theirs] = self.spreads();
+        let comparison = if ours.overlaps(&theirs) {
+            NO_DIFFERENCE.to_owned()
+        } else {
+            ratio(self.ratio(), 1.0)
+        };
+        let text = |spread: &Spread| {
+            if self.figure.is_relative {
+                spread.relative_text()
+            } else {
+                spread.text(self.figure.show)
+            }
+        };
+        [text(&ours), text(&theirs), comparison]
     }
 
     pub fn is_noisy(&self) -> bool {
         2 * self.noisy_rounds >= self.rounds.len()
     }
 
-    /// Returns the medians of Raft-KV and etcd.
-    fn values(&self) -> [f64; 2] {
-        [0, 1].map(|system| median(self.rounds.iter().map(|round| round[system])))
+    /// Returns the spreads of Raft-KV and etcd.
+    fn spreads(&self) -> [Spread; 2] {
+        [0, 1].map(|system| Spread::of(self.rounds.iter().map(|round| round[system])))
     }
 }
 
@@ -76,6 +88,11 @@ pub fn all(findings: &Findings) -> Vec<Line> {
             None => lines.push(new),
         }
     }
+    // A round in which both systems failed has no figures.
+    let rounds = findings.rounds();
+    for line in &mut lines {
+        line.rounds.resize(rounds.max(line.rounds.len()), [f64::NAN; 2]);
+    }
     lines.retain(|line| line.standing().is_some());
     lines
 }
@@ -86,15 +103,6 @@ pub fn of_scenario(scenario: &ScenarioFindings) -> Vec<Line> {
     let is_noisy = results.iter().flatten().any(|result| result.usage.is_noisy());
     let figures = results.map(|result| result.map_or(Vec::new(), |it| it.figures.clone()));
     paired(&scenario.title, figures, is_noisy)
-}
-
-/// Formats a figure. NaN means that it was not measured, and infinity that it timed out.
-pub fn figure_text(value: f64, show: fn(f64) -> String) -> String {
-    match value {
-        _ if value.is_finite() => show(value),
-        _ if value.is_nan() => "–".to_owned(),
-        _ => "timed out".to_owned(),
-    }
 }
 
 /// Pairs the figures of one round by their position.
@@ -142,11 +150,22 @@ fn row_figures(row: &Row, one: &Measurement) -> Vec<Figure> {
 mod tests {
     use super::*;
 
+    fn time_line(rounds: &[[f64; 2]]) -> Line {
+        let figure = Figure::new("", 0.0, micros);
+        Line { label: String::new(), figure, rounds: rounds.to_vec(), noisy_rounds: 0 }
+    }
+
     #[test]
-    fn equal_medians_are_level() {
-        let (rounds, figure) =
-            (vec![[0.0, 0.0], [0.5, 0.0], [0.0, 0.0]], Figure::new("", 0.0, bytes));
-        let line = Line { label: String::new(), figure, rounds, noisy_rounds: 0 };
+    fn overlapping_ranges_are_level_and_have_no_ratio() {
+        let line = time_line(&[[300.0, 100.0], [400.0, 200.0], [500.0, 300.0]]);
+        assert_eq!(line.texts(), ["400 µs (300–500)", "200 µs (100–300)", "none"]);
         assert_eq!(line.standing(), Some(Standing::AheadOrLevel));
+    }
+
+    #[test]
+    fn separate_ranges_have_the_median_of_paired_ratios() {
+        let line = time_line(&[[400.0, 100.0], [500.0, 200.0], [900.0, 300.0]]);
+        assert_eq!(line.texts()[2], "3.00×");
+        assert_eq!(line.standing(), Some(Standing::Behind));
     }
 }

@@ -1,7 +1,7 @@
 //! Renders the results as Markdown, with each figure once.
 
-use super::distance;
 use super::lines::{self, Line, Standing};
+use super::{caption, distance};
 use crate::findings::{Findings, Measurement, PerSystem, ScenarioResult, noise};
 use crate::number_format::{count, micros, short};
 
@@ -49,7 +49,7 @@ pub enum Page {
 
 /// Renders the results. `command` is the command line that repeats the run.
 pub fn render(findings: &Findings, command: &str, extent: Extent) -> String {
-    let mut text = introduction(findings, command);
+    let mut text = caption::render(findings, command);
     let mut lines = lines::all(findings);
     lines.retain(|line| extent == Extent::All || !line.figure.is_detail);
     match extent {
@@ -77,7 +77,7 @@ pub fn render_page(
     if lines.is_empty() {
         return None;
     }
-    let mut text = introduction(findings, command);
+    let mut text = caption::render(findings, command);
     if extent == Extent::Section {
         return Some(text + "\n" + &figures(lines.iter()));
     }
@@ -123,10 +123,11 @@ pub fn headline(findings: &Findings) -> Option<String> {
         line.ratio().is_finite().then(|| vec![label.to_owned(), ours, theirs])
     };
     let rows = HEADLINE.into_iter().map(row).collect::<Option<Vec<_>>>()?;
-    let about = |name| Some(&findings.machine.0.iter().find(|(other, _)| *other == name)?.1);
-    let commit = format!("Measured at commit {}", about("commit")?);
-    let etcd = about("etcd")?.replace(" Version:", "");
-    Some(table(&[&commit, "Raft-KV", &etcd], rows.into_iter()))
+    let machine = &findings.machine;
+    let commit = format!("Measured at commit {}", machine.get("commit")?);
+    let raft_kv = if machine.has_packaged_binary() { "Raft-KV, packaged" } else { "Raft-KV" };
+    let etcd = machine.get("etcd")?.replace(" Version:", "");
+    Some(table(&[&commit, raft_kv, &etcd], rows.into_iter()))
 }
 
 pub fn table(heading: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
@@ -136,13 +137,6 @@ pub fn table(heading: &[&str], rows: impl Iterator<Item = Vec<String>>) -> Strin
     text += &format!("|{}\n", "---|".repeat(heading.len()));
     rows.for_each(|row| text += &line(&row));
     text
-}
-
-fn introduction(findings: &Findings, command: &str) -> String {
-    let machine = findings.machine.0.iter().map(|(name, value)| format!("{name}: {value}"));
-    let (size, machine) =
-        (if findings.full { "full" } else { "quick" }, machine.collect::<Vec<_>>());
-    format!("One {size} run ({}):\n\n```\n{command}\n```\n", machine.join("; "))
 }
 
 fn figures<'a>(lines: impl Iterator<Item = &'a Line>) -> String {
@@ -178,7 +172,7 @@ fn limits(findings: &Findings) -> String {
         cells(what, it.is_noisy(), it.per_second, [it.p50, it.p99], short(it.cpu_micros_each))
     });
     let table = table(&["", "per second", "p50", "p99", "CPU µs each"], syncs.chain(commits));
-    format!("\n### Limits of the machine\n\n{table}")
+    format!("\n### Limits of the machine, in each round\n\n{table}")
 }
 
 /// Lists the measurements that were noisy, had errors or failed.
@@ -259,18 +253,14 @@ mod tests {
             vec![(System::RaftKv, result(1.0, 5.0)), (System::Etcd, result(2.0, f64::INFINITY))];
         findings.scenarios.push(ScenarioFindings { name: "w", title: "Watch".into(), found });
         let expected = "\
-One quick run (cores: 2):
-
-```
-bench compare
-```
+Measured by `bench compare` (cores: 2). One round, so the spread is unknown.
 
 ### Where Raft-KV is ahead or level
 
 | measurement | Raft-KV | etcd | ratio |
 |---|---|---|---|
 | Puts, 64 clients: requests/s | 300 | 100 | 3.00× |
-| Puts, 64 clients: CPU µs per request | 50.0 | 50.0 | 1.00× |
+| Puts, 64 clients: CPU µs per request | 50.0 | 50.0 | none |
 | Watch: time | 5.00 µs | timed out | – |
 
 ### Where etcd is ahead
@@ -292,18 +282,18 @@ bench compare
     }
 
     #[test]
-    fn rounds_yield_medians_and_median_of_paired_ratios() {
+    fn results_and_distance_use_the_medians_of_all_rounds() {
         let mut findings = with_row(measured(100.0, 1, 0.4), measured(10.0, 1, 0.0));
         for (ours, theirs) in [(200.0, 100.0), (900.0, 300.0)] {
             findings.rows.extend(with_row(measured(ours, 1, 0.0), measured(theirs, 1, 0.0)).rows);
         }
-        findings.rows[0].1.push((System::Empty, measured(800.0, 1, 0.0)));
+        for ((_, found), rate) in findings.rows.iter_mut().zip([1000.0, 2000.0, 3000.0]) {
+            found.push((System::Empty, measured(rate, 1, 0.0)));
+        }
         let text = render(&findings, "", Extent::Summary);
-        assert!(text.contains("| Puts, 64 clients: requests/s | 200 | 100 | 3.00× |"), "{text}");
-        assert!(
-            text.contains("| Puts, 64 clients | 0.125× of 800 | 1.00× of 50.0 | – |"),
-            "{text}"
-        );
+        assert!(text.contains("Medians of 3 rounds"), "{text}");
+        assert!(text.contains("requests/s | 200 (100–900) | 100 (10–300) | none |"), "{text}");
+        assert!(text.contains("| 0.100× of 2,000 (1,000–3,000) | level with 50.0 | – |"), "{text}");
         assert_eq!(headline(&findings), None);
     }
 

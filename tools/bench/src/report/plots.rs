@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::plot::{Dots, Panel, Point, Series, Style, dots, panels};
-use crate::findings::{Findings, Measurement, median, of};
+use crate::findings::{Figure, Findings, Measurement, median, of};
 use crate::load::LoadKind;
 use crate::number_format::{count, micros, short};
 use crate::row::Target;
@@ -81,20 +81,23 @@ fn puts(findings: &Findings) -> Option<Chart> {
 }
 
 fn failover(findings: &Findings) -> Option<Chart> {
-    let found = &findings.scenarios.iter().find(|scenario| scenario.name == "failover")?.found;
-    let row = |system| {
-        let median = of(found, system)?.figures.first()?;
-        Some(Dots {
+    let row = |system: System| {
+        let rounds = findings.scenarios.iter().filter(|scenario| scenario.name == "failover");
+        let medians: Vec<&Figure> =
+            rounds.filter_map(|round| of(&round.found, system)?.figures.first()).collect();
+        (!medians.is_empty()).then(|| Dots {
             style: style(system),
-            places: median.series.iter().map(|micros| micros / 1e6).collect(),
-            note: format!("median {}", micros(median.value)),
+            places: medians.iter().flat_map(|it| &it.series).map(|micros| micros / 1e6).collect(),
+            note: format!("median {}", micros(median(medians.iter().map(|it| it.value)))),
         })
     };
     let rows: Vec<Dots> = BOTH.into_iter().filter_map(row).collect();
+    if rows.is_empty() {
+        return None;
+    }
     let title = "From SIGKILL of the leader to the next acknowledged write";
     let svg = dots(title, "seconds; a dot for each kill", &rows);
-    let has_dots = rows.iter().any(|row| !row.places.is_empty());
-    has_dots.then_some(Chart { file_name: "failover.svg", title, svg })
+    Some(Chart { file_name: "failover.svg", title, svg })
 }
 
 #[cfg(test)]

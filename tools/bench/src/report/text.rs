@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use super::lines::{self, figure_text};
+use super::lines;
+use super::spread::figure_text;
 use crate::findings::{
-    Figure, Findings, Machine, Measurement, PerSystem, ScenarioFindings, noise, of,
+    Commits, Figure, Findings, Machine, Measurement, PerSystem, ScenarioFindings, Syncs, noise, of,
 };
 use crate::number_format::{count, micros, ratio, short};
 use crate::row::Row;
@@ -20,13 +21,13 @@ pub fn machine(machine: &Machine) {
     }
 }
 
-pub fn limits(findings: &Findings) {
+pub fn limits(all_syncs: &[Syncs], all_commits: &[Commits]) {
     println!("\nlimits");
-    for syncs in &findings.syncs {
+    for syncs in all_syncs {
         let what = format!("sync of 4 KiB, {} at once", syncs.writers);
         limit(&what, syncs.per_second, [syncs.p50, syncs.p99], None, syncs.is_noisy);
     }
-    for commits in &findings.commits {
+    for commits in all_commits {
         let what = format!("bare log, {} in flight", commits.in_flight);
         let (times, cpu) = ([commits.p50, commits.p99], Some(commits.cpu_micros_each));
         limit(&what, commits.per_second, times, cpu, commits.is_noisy());

@@ -83,7 +83,8 @@ pub fn measure(site: &mut Site<'_>, delays: Delays) -> Result<Vec<Figure>> {
     if site.cluster.endpoints()? != site.endpoints {
         return Err(Error("the leader changed; repeat this on a quieter machine".to_owned()));
     }
-    figures.extend(steps.figures());
+    // The bare steps involve neither system, so their ratios would show only noise.
+    figures.extend(steps.figures().map(Figure::detail));
     Ok(figures)
 }
 

@@ -15,7 +15,7 @@ use crate::error::{Context, Error, Result};
 use crate::findings::{Figure, quantile};
 use crate::generator::End;
 use crate::load::{Load, LoadKind};
-use crate::number_format::{bytes, count, micros, short};
+use crate::number_format::{bytes, count, micros};
 use crate::scenarios::costs::{STEP_LIMIT, drive, request, words};
 use crate::settings::ScenarioSizes;
 use crate::site::{Site, block_on};
@@ -69,7 +69,7 @@ fn cost_and_lag(site: &mut Site<'_>) -> Result<Vec<Figure>> {
     Ok(vec![
         Figure::rate("puts/s with a standby", totals[1].1 as f64 / seconds),
         Figure::new("etcd's CPU per put, alone", alone, micros),
-        Figure::new("etcd's relative CPU with a standby", followed / alone, short).detail(),
+        Figure::relative("etcd's relative CPU with a standby", followed / alone).detail(),
         Figure::new("lag p50", quantile(&lags, 0.5), micros),
         Figure::new("lag p99", quantile(&lags, 0.99), micros),
     ])

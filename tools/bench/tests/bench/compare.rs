@@ -49,6 +49,10 @@ fn an_error_is_one_line() {
             ["--only", "everything"],
             "bench: there is no measurement called everything: see --help\n",
         ),
+        (
+            ["--write-docs", "--rounds=2"],
+            "bench: --write-docs needs the spread of each figure; use --rounds 3 or more\n",
+        ),
         (["--raft-kv", "/nowhere"], "bench: /nowhere is not a program\n"),
     ] {
         let output = bench().arg("compare").args(arguments).output().unwrap();
@@ -189,14 +193,17 @@ fn cloud_delays_reach_both_systems() {
 }
 
 #[test]
-#[ignore = "builds etcd with Go, and measures for two minutes"]
+#[ignore = "builds etcd with Go, and measures for four minutes"]
 fn headline_measures_each_round_and_no_kubernetes_request_fails() {
     let found = compare(&["--smoke", "--rounds", "2", "--only", "headline"]);
     assert_eq!(found["rows"].as_array().unwrap().len(), 2 * 6);
     let named = |name: &str| -> Vec<_> {
         found["scenarios"].as_array().unwrap().iter().filter(|one| one["name"] == name).collect()
     };
-    assert_eq!((named("kubernetes").len(), named("memory").len()), (2, 1));
+    for name in ["kubernetes", "memory", "failover", "restart-1m", "cloud-regions-3"] {
+        assert_eq!(named(name).len(), 2, "{name}");
+    }
+    assert_eq!(found["bare_log"].as_array().unwrap().len(), 2 * 4);
     for (round, system) in named("kubernetes").into_iter().zip(["raft-kv", "etcd"]) {
         let figures = &round["systems"][system]["figures"];
         assert_eq!(figures["failed requests"]["value"], 0.0, "{round}");

@@ -10,7 +10,7 @@ use crate::error::{Context, Error, Result};
 use crate::findings::Figure;
 use crate::generator::End;
 use crate::load::{Load, LoadKind};
-use crate::number_format::{bytes, micros, short};
+use crate::number_format::{bytes, micros};
 use crate::site::Site;
 use crate::system::System;
 use crate::{interrupt, proc};
@@ -52,7 +52,7 @@ pub fn continuous(site: &Site<'_>) -> Result<Vec<Figure>> {
     let restore = words(&backup, &["restore", "--data-dir", &path("restored")]);
     let restore = timed(|| run(&[restore, flags("large")].concat(), STEP_LIMIT))?;
     Ok(vec![
-        Figure::new("relative CPU per put", archived / plain, short),
+        Figure::relative("relative CPU per put", archived / plain),
         Figure::new("`backup restore`", restore, micros),
     ])
 }

@@ -9,7 +9,7 @@ use crate::findings::Figure;
 use crate::generator::{self, End};
 use crate::interrupt;
 use crate::load::{Load, LoadKind};
-use crate::number_format::{count, micros, short};
+use crate::number_format::{count, micros};
 use crate::settings::ScenarioSizes;
 use crate::site::Site;
 use crate::system::System;
@@ -34,7 +34,7 @@ pub fn quotas(site: &Site<'_>) -> Result<Vec<Figure>> {
         Ok(())
     })?;
     let shared = cpu_per_put(site, &cluster, &[])?;
-    Ok(vec![Figure::new("relative CPU per put", shared / plain, short)])
+    Ok(vec![Figure::relative("relative CPU per put", shared / plain)])
 }
 
 pub fn lists_title(sizes: &ScenarioSizes) -> String {
@@ -64,7 +64,7 @@ pub fn lists(site: &Site<'_>) -> Result<Vec<Figure>> {
     let busy = median_get()?;
     Ok(vec![
         Figure::new("get p50", busy, micros),
-        Figure::new("get p50 relative to no lists", busy / idle, short).detail(),
+        Figure::relative("get p50 relative to no lists", busy / idle).detail(),
         Figure::rate("lists/s", without_errors(listing.stop()?)?.per_second),
     ])
 }

@@ -6,7 +6,6 @@ use super::{cpu_per_put, request};
 use crate::cluster::{Layout, Transport};
 use crate::error::Result;
 use crate::findings::Figure;
-use crate::number_format::short;
 use crate::site::Site;
 
 /// The permissions of the role that many users share.
@@ -19,7 +18,7 @@ pub fn measure(site: &Site<'_>) -> Result<Vec<Figure>> {
         let cluster = site.testbed.start_with(site.cluster.system, &layout)?;
         request(&cluster, "adding users", async |client| enable(client, users, permissions).await)?;
         let secured = cpu_per_put(site, &cluster, &["--user=user0:secret"])?;
-        Ok(Figure::new(name, secured / plain, short))
+        Ok(Figure::relative(name, secured / plain))
     };
     Ok(vec![
         relative("relative CPU per put, one user", 1, 1)?,
