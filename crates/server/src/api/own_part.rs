@@ -82,6 +82,7 @@ impl Shared {
             ("election-timeout", config.election.as_millis().to_string()),
             ("pre-vote", config.pre_vote.to_string()),
             ("strict-reconfig-check", config.is_reconfig_strict.to_string()),
+            ("hold-upgrade", config.holds_upgrade.to_string()),
             ("max-request-bytes", config.request_bytes_max.to_string()),
             ("max-txn-ops", config.txn_ops_max.to_string()),
             ("client-cert-auth", config.auth.uses_certificates.to_string()),
