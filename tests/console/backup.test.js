@@ -25,9 +25,9 @@ test("restorable times come from the leader, and followers that cannot back up a
   await seeNo(page, ".notice", "backup");
 
   await restartWith(other, "--backup-url=");
-  await see(page, ".notice.warn", `The backup is off at ${other.name}`);
+  await see(page, ".notice.warn", `${other.name}: nothing is backed up while it leads`);
   await restartWith(other, `--backup-url=file://${cluster.directory}/other`);
-  await see(page, ".notice.warn", new RegExp(`would fail if ${other.name}.*--backup-url`));
+  await see(page, ".notice.warn", new RegExp(`${other.name}: it could not continue.*--backup-url`));
   await see(page, ".stat", /Backup\s*Up to date/);
 
   await leader.kill();
@@ -117,5 +117,5 @@ test("failing backup replaces Healthy on every page", async (t) => {
   writeFileSync(`${cluster.directory}/archive`, "");
   await cluster.put("first", "x");
   await go(page, "keys");
-  await see(page, ".health", "Backup fails");
+  await see(page, ".health", "1 problem");
 });

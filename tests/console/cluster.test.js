@@ -141,7 +141,7 @@ test("alarm, quota, backup and certificate expiry are shown", async (t) => {
       (error) => /space exceeded/.test(error),
     );
   await until("the store is full", isRefused);
-  await see(page, ".notice", "NOSPACE at m1");
+  await see(page, ".notice", "m1 has the alarm NOSPACE");
   await see(page, ".health", "Alarm NOSPACE");
   await see(page, ".chart header", "Disk quota 1.91 MiB");
   await see(page, ".stat", /Disk: .* of 1.91 MiB.*Memory: /);

@@ -1,5 +1,6 @@
 // The members' verdicts on the page of the cluster.
 
+import assert from "node:assert/strict";
 import { test } from "node:test";
 import { alter, memberRow, openConsole, see } from "./support/browser.js";
 import { Cluster } from "./support/cluster.js";
@@ -46,15 +47,15 @@ test("row names the member's cause, and the summary follows the verdict", async 
   await see(memberRow(page, "m2"), "td", "no write for 5 s");
 });
 
-test("impairment and smaller quota of another member are shown", async (t) => {
+test("differing settings and smaller quota of another member are shown", async (t) => {
   const cluster = await Cluster.start(t, 3);
   const [own, , other] = cluster.members;
   await other.kill();
   other.flags.push("--auto-compaction-retention=5h", "--quota-backend-bytes=64MiB");
   other.start();
   const page = await openConsole(t, own.url);
-  await see(page, ".health", "Impaired");
-  await see(page, ".notice.warn", /m3: its --auto-compaction.*Give all members the same flags/);
+  await see(page, ".health", "2 problems");
+  await see(page, ".notice.warn", /--quota-backend-bytes differs: 67108864 at m3.*Give all/);
   await see(page, ".stat", /Disk: .* of 64(\.0)? MiB/);
 });
 
@@ -67,7 +68,7 @@ test("member of an older release supplies its verdicts and its own overview", as
   await page.reload();
   await see(page, ".stat", /Tolerates1 failure/);
   await see(page, ".card footer", "No data from 2 running members");
-  await see(page, ".health", "Healthy");
+  await see(page, ".health", "1 problem");
   for (const member of others) await member.kill();
   await see(memberRow(page, "m1"), "td", "It has no leader");
 });
@@ -80,4 +81,33 @@ test("member without a leader does not speak for a quorum that the browser canno
   // For m1 and the browser, this looks like a partition in which the others continue.
   for (const member of others) member.process?.kill("SIGSTOP");
   await see(page, ".outage", /^m1 sees no leader.*may still form a quorum/);
+});
+
+test("problem that the member reports replaces Healthy, and marks its figure", async (t) => {
+  const cluster = await Cluster.start(t, 1);
+  const page = await openConsole(t, cluster.members[0].url);
+  await see(page, ".health", "Healthy");
+  await alter(page, "status/gather", (json) => {
+    json.problems = [{ kind: "quota", members: ["m1", "m2"], cause: "<b>full", remedy: "Compact" }];
+  });
+  await see(page, ".health", "1 problem");
+  await see(page, ".notice.warn", "m1, m2: <b>full. Compact");
+  await see(page, ".stat.warn", "Store size");
+});
+
+test("quotas of the store's figure take one line each at any width", async (t) => {
+  const cluster = await Cluster.start(t, 1);
+  const page = await openConsole(t, cluster.members[0].url);
+  await see(page, ".stat", "Memory: ");
+  for (const width of [360, 800, 1240, 1280]) {
+    await page.setViewportSize({ width, height: 800 });
+    for (const name of ["Disk quota", "Memory quota"]) {
+      const box = await page.getByTitle(name).boundingBox();
+      assert.ok(box && box.height < 25, `${name} wraps at ${width} px`);
+    }
+  }
+  const rows = await page
+    .locator(".stat")
+    .evaluateAll((all) => all.map((it) => it.getBoundingClientRect().top));
+  assert.equal(new Set(rows).size, 1, "the figures share one row at 1280 px");
 });

@@ -1,6 +1,5 @@
 //! The command `status`: the state of the whole cluster, and its problems with their remedies.
 
-mod findings;
 mod output;
 mod own_certificate;
 mod survey;
@@ -9,20 +8,21 @@ mod tests;
 
 use std::process::ExitCode;
 
+use findings::Findings;
+
 use crate::arguments::Global;
 use crate::backup_status::is_json;
 use crate::failure::Failure;
 use crate::observers::Shared;
-use findings::Findings;
 
 /// Prints the state of the cluster. Fails unless every member was checked, and nothing needs an
 /// operator.
 pub fn status(global: &Global) -> ExitCode {
     let shown = crate::in_session_sharing(Some(Shared::Members), global, async |session| {
         let is_json = is_json(session.format)?;
-        let mut survey = survey::take(session).await?;
-        survey.own_expiring = own_certificate::expiring(&global.security);
-        let findings = Findings::of(&survey);
+        let survey = survey::take(session).await?;
+        let mut findings = Findings::of(&survey);
+        own_certificate::check(&global.security, &mut findings);
         session.print(if is_json {
             output::as_json(&survey, &findings)
         } else {

@@ -1,12 +1,11 @@
 //! Prints a survey and its findings, as one screen of text or as JSON.
 
+use findings::{Findings, Member, Survey, backup_of};
 use proto::backup::State as Backup;
 use proto::follow::State as Following;
 use proto::monitor::Certificate;
-use proto::status::{MemberPart, Space};
+use proto::status::{MemberPart, Problem, Space};
 
-use super::findings::{Findings, Problem};
-use super::survey::{Member, Survey, backup_of};
 use crate::json::{self, Object};
 use crate::member_status::problem_of;
 use crate::moment::local_time;

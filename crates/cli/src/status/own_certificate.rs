@@ -7,13 +7,29 @@ use std::time::UNIX_EPOCH;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use cert_path::Certificate;
+use findings::Findings;
 
 use super::survey::NOTICE_SECONDS_MAX;
 use crate::arguments::SecurityFlags;
 use crate::environment::{self, Environment};
+use crate::moment::local_time;
+
+/// Adds a problem for each certificate in `--cert` that is due for renewal.
+pub(super) fn check(flags: &SecurityFlags, findings: &mut Findings) {
+    for certificate in expiring(flags) {
+        let cause = format!(
+            "the certificate {:?} in this command's --cert ends at {}",
+            certificate.subject,
+            local_time(certificate.valid.1.try_into().unwrap_or(0))
+        );
+        let remedy = "Renew it (`raft-kv setup renew`, if setup made it), and check the \
+                      certificates of the other clients";
+        findings.add("client_certificate", None, &cause, remedy);
+    }
+}
 
 /// Returns the certificates in `--cert` that are due for renewal, by the members' rule.
-pub(super) fn expiring(flags: &SecurityFlags) -> Vec<Certificate> {
+fn expiring(flags: &SecurityFlags) -> Vec<Certificate> {
     let variable = Environment::read().get(environment::CERT).map(PathBuf::from);
     // A pipe cannot be read a second time.
     let path = flags.cert.clone().or(variable).filter(|it| it.is_file());

@@ -4,9 +4,8 @@
 
 use std::time::Duration;
 
-use proto::members::HealthReport;
-use proto::monitor::{OverviewResponse, Peer};
-use proto::status::{Fault, GatherResponse, MemberPart};
+use findings::{Member, Survey};
+use proto::status::{GatherResponse, MemberPart};
 use raft_kv_client::{Client, Code, Error};
 use tasks::join_few;
 
@@ -19,53 +18,6 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest time before its expiry at which a certificate is a problem.
 pub(super) const NOTICE_SECONDS_MAX: i64 = 30 * 24 * 3600;
 
-/// The cluster as one member sees it.
-#[derive(Default)]
-pub(super) struct Survey {
-    pub(super) health: HealthReport,
-    /// The overview of the responding member.
-    pub(super) overview: OverviewResponse,
-    /// Sorted by name.
-    pub(super) members: Vec<Member>,
-    pub(super) faults: Vec<Fault>,
-    /// 0 if it is unknown.
-    pub(super) feature_level: u32,
-    pub(super) has_failed_test: bool,
-    /// The certificates of this client that are due for renewal.
-    pub(super) own_expiring: Vec<cert_path::Certificate>,
-}
-
-/// One member. Its part is empty if it has supplied none.
-#[derive(Default)]
-pub(super) struct Member {
-    /// The member's entry in the list. It has the id as its name until it has started.
-    pub(super) peer: Peer,
-    pub(super) part: MemberPart,
-}
-
-impl Survey {
-    /// Returns the name of a member, or its id if it is not listed.
-    pub(super) fn name_of(&self, id: u64) -> String {
-        let member = self.members.iter().find(|it| it.peer.id == id);
-        member.map_or_else(|| format!("{id:x}"), |it| it.peer.name.clone())
-    }
-
-    /// Returns the leader's part.
-    pub(super) fn of_leader(&self) -> Option<&MemberPart> {
-        self.members.iter().find(|it| it.peer.id == self.health.leader).map(|it| &it.part)
-    }
-
-    /// Returns whether any member that has responded has `--backup-url`.
-    pub(super) fn has_backup(&self) -> bool {
-        let mut all = self.members.iter().filter_map(|it| backup_of(&it.part));
-        all.any(|it| it.state() != proto::backup::State::Off)
-    }
-}
-
-pub(super) fn backup_of(part: &MemberPart) -> Option<&proto::backup::StatusResponse> {
-    part.overview.as_ref()?.backup.as_ref()
-}
-
 /// Takes the survey at the endpoint with the best view.
 pub(super) async fn take(session: &Session) -> Result<Survey, Failure> {
     let (client, _) = Observers::new(session)?.ask(false, sees_all).await.map_err(explain)?;
@@ -73,7 +25,7 @@ pub(super) async fn take(session: &Session) -> Result<Survey, Failure> {
         Err(error) if error.code() == Code::Unimplemented => at_older(&client).await,
         response => response,
     };
-    let mut survey = arrange(response.map_err(explain)?);
+    let mut survey = Survey::of(&response.map_err(explain)?);
     let mut calls = Vec::new();
     for member in &mut survey.members {
         if member.part.is_older && member.part.overview.is_none() {
@@ -97,31 +49,6 @@ fn explain(error: Error) -> Failure {
              leader since its start serves only `raft-kv member status`, at its peer address.",
         ),
         _ => error.into(),
-    }
-}
-
-fn arrange(response: GatherResponse) -> Survey {
-    let GatherResponse { health, members: parts, faults, feature_level, has_failed_test, .. } =
-        response;
-    let health = health.unwrap_or_default();
-    let part_of = |id: u64| parts.iter().find(|it| it.id == id).cloned().unwrap_or_default();
-    let overview = part_of(health.member_id).overview.unwrap_or_default();
-    let mut members = Vec::new();
-    for mut peer in overview.members.iter().cloned() {
-        if peer.name.is_empty() {
-            peer.name = format!("{:x}", peer.id);
-        }
-        members.push(Member { part: part_of(peer.id), peer });
-    }
-    members.sort_by(|one, other| one.peer.name.cmp(&other.peer.name));
-    Survey {
-        health,
-        overview,
-        members,
-        faults,
-        feature_level,
-        has_failed_test,
-        own_expiring: Vec::new(),
     }
 }
 

@@ -1,11 +1,10 @@
 //! The findings for faults that are expensive to cause in real processes.
 
+use findings::{Findings, Member, Survey};
 use proto::members::MemberHealth;
 use proto::monitor::Peer;
 
-use super::findings::Findings;
 use super::output::as_text;
-use super::survey::{Member, Survey};
 
 /// Checks the kinds of the problems after a change to a healthy cluster, and returns the screen.
 #[track_caller]

@@ -23,10 +23,10 @@ export const toReport = (report) => ({
   verdicts: repeated(report.members, toVerdict),
 });
 
-/** @param {Json} fault */
-export const toFault = (fault) => ({
-  memberId: String(fault.member_id),
-  name: String(fault.name),
-  cause: String(fault.cause ?? ""),
-  remedy: String(fault.remedy ?? ""),
+/** @param {Json} problem */
+export const toProblem = (problem) => ({
+  kind: String(problem.kind),
+  members: repeated(problem.members, String),
+  cause: String(problem.cause ?? ""),
+  remedy: String(problem.remedy ?? ""),
 });

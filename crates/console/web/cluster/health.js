@@ -1,7 +1,8 @@
 // Sums up the verdicts of the member in use.
 
 import { identity, LOST_ADVICE } from "../api/identity.js";
-import { current, gathered, isOnline, memberName, members, ofLeader } from "./state.js";
+import { plural } from "../lib/format.js";
+import { current, gathered, isOnline, memberName, members } from "./state.js";
 
 /**
  * Returns the reason why a member is unhealthy; empty if it is healthy.
@@ -13,12 +14,8 @@ export function causeOf({ verdict }) {
   return peers ? `it does not reach ${peers}` : "";
 }
 
-/** Returns the faults that no verdict names, such as a slow disk or lost values. */
-export const impairments = () =>
-  gathered.faults.filter(
-    ({ memberId, name }) =>
-      !gathered.report.verdicts.some((it) => it.id === memberId && it.ailment === name),
-  );
+/** Returns the tone of a figure that a kind of problem concerns. @param {string} kind */
+export const toneOf = (kind) => (gathered.problems.some((it) => it.kind === kind) ? "warn" : "");
 
 /** Returns the failures that the cluster tolerates now, and with all voters healthy. */
 export function tolerance() {
@@ -49,8 +46,8 @@ export function health() {
   const state = ailing.some((member) => member.isUp) ? "unhealthy" : "down";
   if (ailing.length) return { tone: "warn", label: `${ailing.length} of ${all.length} ${state}` };
   if (failures < failuresMax) return { tone: "warn", label: "Degraded" };
-  if (ofLeader()?.backup.state === "FAILING") return { tone: "warn", label: "Backup fails" };
-  if (impairments().length) return { tone: "warn", label: "Impaired" };
+  const count = gathered.problems.length;
+  if (count) return { tone: "warn", label: plural(count, "problem") };
   return { tone: "good", label: "Healthy" };
 }
 

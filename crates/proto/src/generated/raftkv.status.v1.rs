@@ -24,6 +24,24 @@ pub struct GatherResponse {
     /// With `verify`: the test entry was not committed in time.
     #[prost(bool, tag = "5")]
     pub has_failed_test: bool,
+    /// The conclusions from the other fields, as `raft-kv status` draws them.
+    #[prost(message, repeated, tag = "6")]
+    pub problems: ::prost::alloc::vec::Vec<Problem>,
+}
+/// A fault that needs an operator.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Problem {
+    /// A fixed word, such as disk_low.
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    /// The names of the members that have it; empty for a problem of the cluster.
+    #[prost(string, repeated, tag = "2")]
+    pub members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "3")]
+    pub cause: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub remedy: ::prost::alloc::string::String,
 }
 #[non_exhaustive]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -12,6 +12,7 @@ use crate::node::shared::Shared;
 use crate::rpc::auth::member_proof;
 use crate::rpc::call::{Call, Caller};
 use bytes::Bytes;
+use findings::{Findings, Survey};
 use futures_util::FutureExt;
 use proto::status as pb;
 use raft::Index;
@@ -106,6 +107,8 @@ impl Shared {
                 redact(part);
             }
         }
+        // After the redaction, because problems quote the parts.
+        response.problems = Findings::of(&Survey::of(&response)).problems;
         Ok(response)
     }
 

@@ -1,5 +1,6 @@
 // The state of continuous backup at each member, and the states that it can restore.
 
+import { toneOf } from "../../cluster/health.js";
 import { current, members, ofLeader } from "../../cluster/state.js";
 import { h, update } from "../../lib/dom.js";
 import { dateTime, integer, span } from "../../lib/format.js";
@@ -8,8 +9,6 @@ import { nameText } from "../../ui/text.js";
 import { card, facts, muted, Pager, problem, stat } from "../../ui/widgets.js";
 
 /** @import { ArchivedState, Coverage } from "../../api/monitor.js" */
-
-const BACKUP_WARNING_MILLISECONDS = 60_000;
 
 export function backupStat() {
   const backup = ofLeader()?.backup;
@@ -27,8 +26,7 @@ export function backupStat() {
       lagMilliseconds < 1000 ? "new writes are not safe" : age,
       "bad",
     );
-  const tone = lagMilliseconds > BACKUP_WARNING_MILLISECONDS ? "warn" : "";
-  return stat("Backup", age, `to revision ${integer(archivedRevision)}`, tone);
+  return stat("Backup", age, `to revision ${integer(archivedRevision)}`, toneOf("backup_behind"));
 }
 
 /** Tells whether any member that responds has `--backup-url`. */
@@ -37,29 +35,11 @@ const isConfigured = () =>
     (it) => it && it.backup.state !== "OFF",
   );
 
-export function backupProblems() {
-  if (!isConfigured()) return [];
+export function backupGap() {
   const { gapAfter, gapBefore } = (ofLeader() ?? current()).backup;
   const range = gapAfter ? `between ${integer(gapAfter)} and` : "before";
   const gap = `Revisions ${range} ${integer(gapBefore)} cannot be restored.`;
-  return [
-    members().map(memberProblem),
-    gapBefore > 0 && problem("warn", "The backup has a gap.", gap),
-  ];
-}
-
-/** @param {import("../../cluster/state.js").Member} member */
-function memberProblem({ name, isLeader, overview }) {
-  const tone = isLeader ? "bad" : "warn";
-  if (overview?.backup.state === "OFF") {
-    const advice = "Nothing is backed up while it leads. Give it the others' --backup-url.";
-    return problem(tone, `The backup is off at ${name}.`, advice);
-  }
-  if (overview?.backup.state !== "FAILING") return undefined;
-  const title = isLeader
-    ? "The backup fails."
-    : `The backup would fail if ${name} became the leader.`;
-  return problem(tone, title, overview.backup.error || "Only administrators see the cause.");
+  return gapBefore > 0 && problem("warn", "The backup has a gap.", gap);
 }
 
 /** Returns an element that follows the leader's view of the archive. @param {AbortSignal} signal */

@@ -1,17 +1,13 @@
 // The figures at the top of the cluster's page, and the problems that need an operator.
 
-import { impairments, tolerance } from "../../cluster/health.js";
-import { current, memberName, members, smallestQuota, unreported } from "../../cluster/state.js";
+import { tolerance, toneOf } from "../../cluster/health.js";
+import { current, gathered, members, smallestQuota, unreported } from "../../cluster/state.js";
 import { h } from "../../lib/dom.js";
 import { dateTime, hexId, integer, percent, plural, size, span } from "../../lib/format.js";
 import { sum } from "../../lib/lists.js";
 import { nameText } from "../../ui/text.js";
 import { meter, muted, problem, stat } from "../../ui/widgets.js";
-import { backupProblems, backupStat } from "./backup.js";
-
-/** These match the points from which a member's log warns. */
-const QUOTA_WARNING_SHARE = 0.8;
-const CERTIFICATE_WARNING_SECONDS = 30 * 86400;
+import { backupGap, backupStat } from "./backup.js";
 
 export function clusterFacts() {
   const { clusterId, term } = current();
@@ -39,16 +35,14 @@ export function summary() {
 }
 
 export function problems() {
-  const alarms = current().alarms.map(({ type, memberId, advice }) =>
-    problem("bad", `${type} at ${memberName(memberId)}.`, advice),
-  );
-  const faults = impairments().map(({ memberId, cause, remedy }) =>
-    problem("warn", `${memberName(memberId)}: ${cause}.`, remedy),
-  );
+  const found = gathered.problems.map(({ kind, members, cause, remedy }) => {
+    const title = members.length ? `${members.join(", ")}: ${cause}.` : `${cause}.`;
+    return problem(["alarm", "no_quorum"].includes(kind) ? "bad" : "warn", title, remedy);
+  });
   const { failures, failuresMax, summary } = tolerance();
   // Every page reports a lost quorum.
   const isDegraded = failures >= 0 && failures < failuresMax;
-  return [isDegraded && problem("warn", "Degraded.", summary), alarms, faults, backupProblems()];
+  return [isDegraded && problem("warn", "Degraded.", summary), found, backupGap()];
 }
 
 function toleranceStat() {
@@ -72,7 +66,7 @@ function storeStat() {
     { name: "Memory", share: memoryBytes / memoryQuotaBytes, bytes: memoryQuotaBytes },
   ].filter((it) => it.bytes);
   const share = Math.max(0, ...quotas.map((it) => it.share));
-  const tone = share >= 1 ? "bad" : share >= QUOTA_WARNING_SHARE ? "warn" : "";
+  const tone = share >= 1 ? "bad" : toneOf("quota");
   const lines = quotas.map((it) =>
     h(
       "div",
@@ -95,10 +89,5 @@ function certificateStat() {
   const title = `${first.subject}, until ${dateTime(first.expirySecond * 1000)}`;
   const detail = h("span", { title }, nameText(`--${first.flag} of ${first.name}`));
   if (left <= 0) return stat("Certificates", "Expired", detail, "bad");
-  return stat(
-    "Certificates",
-    `${span(left)} left`,
-    detail,
-    left < CERTIFICATE_WARNING_SECONDS ? "warn" : "",
-  );
+  return stat("Certificates", `${span(left)} left`, detail, toneOf("certificate"));
 }

@@ -66,6 +66,21 @@ fn status_fails_for_a_hung_or_dead_member_an_alarm_and_a_lost_quorum() {
 }
 
 #[test]
+fn status_and_console_get_the_same_problem_when_one_member_holds_upgrades() {
+    block_on(async {
+        const CAUSE: &str = "--hold-upgrade differs: false at m1; true at m2";
+        let mut cluster = Cluster::new(Kind::RaftKv, 2, &[]);
+        cluster.members[1].set_flag("hold-upgrade", "true");
+        cluster.members.iter_mut().for_each(Member::start);
+        cluster.wait_until_serving().await;
+        reports(&cluster.members[0], "", &[CAUSE]).await;
+        let mut http = Http::new(&cluster.members[0].endpoint());
+        let gathered = http.ok("/v3/raftkv/status/gather", "");
+        assert!(gathered["problems"].to_string().contains(CAUSE), "{gathered}");
+    });
+}
+
+#[test]
 fn status_with_mutual_tls_names_the_certificate_and_the_flag_of_another_member() {
     block_on(async {
         let ca = Ca::new();
@@ -118,7 +133,9 @@ fn status_shows_a_failing_backup_to_all_users_and_its_cause_only_to_root() {
         for (user, is_admin) in [("app", false), ("root", true)] {
             let token = connect(follower).login(user, "word").await.unwrap();
             let mut http = Http::new(&follower.endpoint()).with(&format!("Authorization: {token}"));
-            for part in http.ok("/v3/raftkv/status/gather", "")["members"].as_array().unwrap() {
+            let gathered = http.ok("/v3/raftkv/status/gather", "");
+            assert!(is_admin || !gathered.to_string().contains(SECRET), "{gathered}");
+            for part in gathered["members"].as_array().unwrap() {
                 assert_eq!(part.to_string().contains(SECRET), is_admin, "{part}");
             }
             let (code, activity) = http.post("/v3/raftkv/status/activity", "");

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use jiff::Timestamp;
 use proto::backup::State as Backup;
 use proto::follow::State as Following;
+use proto::status::Problem;
 
-use super::survey::{Member, Survey, backup_of};
-use crate::moment::local_time;
+use crate::survey::{Member, Survey, backup_of};
 
 /// The share of a quota from which the members' logs warn too.
 const QUOTA_WARNING_PERCENT: u64 = 80;
@@ -17,25 +18,18 @@ const FOLLOW_LAG_MILLISECONDS_MAX: u64 = 60_000;
 /// Impairments that the comparison of the settings reports too, with the values.
 const OF_SETTINGS: [&str; 2] = ["compaction_differs", "retention_differs"];
 
-/// A fault that needs an operator.
-pub(super) struct Problem {
-    /// A fixed word, which programs match.
-    pub(super) kind: String,
-    /// The names of the members that have it; empty for a problem of the cluster.
-    pub(super) members: Vec<String>,
-    pub(super) cause: String,
-    pub(super) remedy: String,
-}
-
+/// The conclusions from a [`Survey`].
 #[derive(Default)]
-pub(super) struct Findings {
-    pub(super) problems: Vec<Problem>,
-    /// Facts that do not change the exit code.
-    pub(super) notes: Vec<String>,
+pub struct Findings {
+    /// Faults that need an operator.
+    pub problems: Vec<Problem>,
+    /// Facts that need no action now.
+    pub notes: Vec<String>,
 }
 
 impl Findings {
-    pub(super) fn of(survey: &Survey) -> Findings {
+    /// Applies all rules.
+    pub fn of(survey: &Survey) -> Findings {
         let mut findings = Findings::default();
         findings.check_cluster(survey);
         for member in &survey.members {
@@ -45,24 +39,24 @@ impl Findings {
             findings.check_following(member);
             findings.check_certificates(member);
         }
-        findings.check_own_certificates(survey);
         findings.compare_settings(survey);
         findings.note_releases(survey);
         findings
     }
 
     /// Adds a problem, or the member to an equal one.
-    fn add(&mut self, kind: &str, member: Option<&Member>, cause: &str, remedy: &str) {
+    pub fn add(&mut self, kind: &str, member: Option<&Member>, cause: &str, remedy: &str) {
         let name = member.map(|it| it.peer.name.clone());
-        match self.problems.iter_mut().find(|it| it.kind == kind && it.cause == cause) {
-            Some(equal) => equal.members.extend(name),
-            None => self.problems.push(Problem {
-                kind: kind.to_owned(),
-                members: Vec::from_iter(name),
-                cause: cause.to_owned(),
-                remedy: remedy.to_owned(),
-            }),
+        if let Some(equal) =
+            self.problems.iter_mut().find(|it| it.kind == kind && it.cause == cause)
+        {
+            equal.members.extend(name);
+            return;
         }
+        let mut problem = Problem::default();
+        (problem.kind, problem.members) = (kind.to_owned(), Vec::from_iter(name));
+        (problem.cause, problem.remedy) = (cause.to_owned(), remedy.to_owned());
+        self.problems.push(problem);
     }
 
     fn check_cluster(&mut self, survey: &Survey) {
@@ -103,7 +97,7 @@ impl Findings {
         }
         if member.part.overview.is_none() && verdict.ailment.is_empty() {
             let remedy = if member.part.is_older {
-                "Run this command where its client URL is reachable, until all members are upgraded"
+                "Until it is upgraded, run `raft-kv status` where its client URL is reachable"
             } else {
                 "Retry; if that fails too, check that the other members can connect to its peer URL"
             };
@@ -206,24 +200,11 @@ impl Findings {
                 "the certificate {:?} in --{} is invalid or expires soon; it ends at {}",
                 certificate.subject,
                 certificate.flag,
-                local_time(certificate.expiry_second.try_into().unwrap_or(0))
+                Timestamp::from_second(certificate.expiry_second).unwrap_or(Timestamp::MAX)
             );
             let remedy = "Renew it (`raft-kv setup renew`, if setup made it) and replace the file, \
                           which needs no restart";
             self.add("certificate", Some(member), &cause, remedy);
-        }
-    }
-
-    fn check_own_certificates(&mut self, survey: &Survey) {
-        for certificate in &survey.own_expiring {
-            let cause = format!(
-                "the certificate {:?} in this command's --cert ends at {}",
-                certificate.subject,
-                local_time(certificate.valid.1.try_into().unwrap_or(0))
-            );
-            let remedy = "Renew it (`raft-kv setup renew`, if setup made it), and check the \
-                          certificates of the other clients";
-            self.add("client_certificate", None, &cause, remedy);
         }
     }
 

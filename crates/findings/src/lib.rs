@@ -1,0 +1,10 @@
+//! The problems of a cluster, with their remedies.
+//!
+//! A member applies these rules for the console. `raft-kv status` applies them itself, because it
+//! first adds the state of members that run an older release.
+
+mod rules;
+mod survey;
+
+pub use rules::Findings;
+pub use survey::{Member, Survey, backup_of};

@@ -1,0 +1,78 @@
+//! The state of all members, arranged for the rules and for output.
+
+use proto::members::HealthReport;
+use proto::monitor::{OverviewResponse, Peer};
+use proto::status::{Fault, GatherResponse, MemberPart};
+
+/// The cluster as one member sees it.
+#[derive(Default)]
+pub struct Survey {
+    /// The verdicts of the responding member.
+    pub health: HealthReport,
+    /// The overview of the responding member.
+    pub overview: OverviewResponse,
+    /// Sorted by name.
+    pub members: Vec<Member>,
+    /// The ailments and impairments of all members.
+    pub faults: Vec<Fault>,
+    /// 0 if it is unknown.
+    pub feature_level: u32,
+    /// Whether a test entry was not committed in time.
+    pub has_failed_test: bool,
+}
+
+/// One member. Its part is empty if it has supplied none.
+#[derive(Default)]
+pub struct Member {
+    /// The member's entry in the list. It has the id as its name until it has started.
+    pub peer: Peer,
+    /// The state that the member has supplied.
+    pub part: MemberPart,
+}
+
+impl Survey {
+    /// Pairs each member in the responding member's list with its part.
+    pub fn of(response: &GatherResponse) -> Survey {
+        let (health, parts) = (response.health.clone().unwrap_or_default(), &response.members);
+        let part_of = |id: u64| parts.iter().find(|it| it.id == id).cloned().unwrap_or_default();
+        let overview = part_of(health.member_id).overview.unwrap_or_default();
+        let mut members = Vec::new();
+        for mut peer in overview.members.iter().cloned() {
+            if peer.name.is_empty() {
+                peer.name = format!("{:x}", peer.id);
+            }
+            members.push(Member { part: part_of(peer.id), peer });
+        }
+        members.sort_by(|one, other| one.peer.name.cmp(&other.peer.name));
+        Survey {
+            health,
+            overview,
+            members,
+            faults: response.faults.clone(),
+            feature_level: response.feature_level,
+            has_failed_test: response.has_failed_test,
+        }
+    }
+
+    /// Returns the name of a member, or its id if it is not listed.
+    pub fn name_of(&self, id: u64) -> String {
+        let member = self.members.iter().find(|it| it.peer.id == id);
+        member.map_or_else(|| format!("{id:x}"), |it| it.peer.name.clone())
+    }
+
+    /// Returns the leader's part.
+    pub fn of_leader(&self) -> Option<&MemberPart> {
+        self.members.iter().find(|it| it.peer.id == self.health.leader).map(|it| &it.part)
+    }
+
+    /// Returns whether any member that has responded has `--backup-url`.
+    pub fn has_backup(&self) -> bool {
+        let mut all = self.members.iter().filter_map(|it| backup_of(&it.part));
+        all.any(|it| it.state() != proto::backup::State::Off)
+    }
+}
+
+/// Returns the state of a member's backup, if the member has supplied it.
+pub fn backup_of(part: &MemberPart) -> Option<&proto::backup::StatusResponse> {
+    part.overview.as_ref()?.backup.as_ref()
+}
