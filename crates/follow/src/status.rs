@@ -144,6 +144,9 @@ fn superseded(Successor { cluster, common_revision, .. }: Successor, revision: i
 }
 
 fn next_step(state: &State, contact: &Contact, status: &StatusResponse) -> String {
+    if let Some(step) = step_with_flags(contact, status).filter(|_| !state.can_switch_over()) {
+        return step.to_owned();
+    }
     let following = state.following();
     let cause = contact.failure.as_ref().and_then(Error::cause);
     let text = match status.state() {
@@ -156,12 +159,6 @@ fn next_step(state: &State, contact: &Contact, status: &StatusResponse) -> Strin
         }
         pb::State::Primary | pb::State::Promoted => "",
         pb::State::Promoting => "wait for the promotion",
-        // At this level only a standby's fence shows that the cluster may have a successor.
-        pb::State::Fenced if !state.can_switch_over() && status.fences != [0] => {
-            "a standby may have taken this cluster's place. To follow it, restart the members with \
-             --follow, and run `raft-kv follow resume`. Run `raft-kv follow unfence` only if no other \
-             cluster accepts writes"
-        }
         pb::State::Fenced => next_step_when_fenced(following.successor, status.revision, cause),
         _ if following.is_stopped => {
             "run `raft-kv follow start`. If the source was restored meanwhile, run `raft-kv follow \
@@ -196,6 +193,42 @@ fn next_step(state: &State, contact: &Contact, status: &StatusResponse) -> Strin
         _ => "none; `raft-kv follow promote` switches over to this cluster",
     };
     text.to_owned()
+}
+
+/// Returns the step that replaces `follow start`, `restart` or `stop` below their feature level.
+fn step_with_flags(contact: &Contact, status: &StatusResponse) -> Option<&'static str> {
+    let cause = contact.failure.as_ref().and_then(Error::cause);
+    Some(match status.state() {
+        pb::State::Promoted if !status.source_urls.is_empty() => {
+            "send all clients here. If the old source will not be a standby, stop it, and then \
+             restart this cluster's members without --follow"
+        }
+        pb::State::Primary | pb::State::Promoted | pb::State::Promoting => return None,
+        // At this level a fence names no successor.
+        pb::State::Fenced => {
+            "a standby may have taken this cluster's place. To follow it, restart the members with \
+             --follow, and run `raft-kv follow resume`. Run `raft-kv follow unfence` only if no other \
+             cluster accepts writes"
+        }
+        _ if cause == Some(Cause::Standby) => {
+            "restart the members with the primary's URLs in --follow, and run `raft-kv follow \
+             resume`. If no cluster accepts writes, run `raft-kv follow promote --source-lost`"
+        }
+        _ if cause == Some(Cause::Replaced) => {
+            "if that cluster has taken the source's place, start all members with empty data \
+             directories, which discards this copy. Otherwise correct --follow"
+        }
+        _ if cause == Some(Cause::NoResponse) && status.revision > 0 => return None,
+        pb::State::Broken => {
+            "start all members with empty data directories, which discards this copy. If the copy \
+             is the better one, run `raft-kv follow promote --source-lost --force`"
+        }
+        _ if contact.is_source_fenced => {
+            "if an operator has fenced the source, run `raft-kv follow promote`. Otherwise restart \
+             the members with its successor's URLs in --follow, and run `raft-kv follow resume`"
+        }
+        _ => return None,
+    })
 }
 
 fn next_step_when_fenced(
@@ -233,7 +266,12 @@ fn next_step_when_fenced(
 
 fn next_step_of_move(state: &State, contact: &Contact, status: &StatusResponse) -> String {
     if !status.is_relaying {
-        return "to move from etcd, run `raft-kv follow relay on`".to_owned();
+        let step = if state.can_switch_over() {
+            "run `raft-kv follow relay on`"
+        } else {
+            "restart the members with --follow-relay"
+        };
+        return format!("to move from etcd, {step}");
     }
     let own = state.client_urls();
     match contact.source_client_urls.iter().find(|url| !own.contains(url)) {
@@ -242,5 +280,49 @@ fn next_step_of_move(state: &State, contact: &Contact, status: &StatusResponse) 
              `raft-kv follow promote`"
         ),
         None => "run `raft-kv follow promote`".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pb::State::{Broken, Copying, Fenced, Following, Promoted};
+    use replica::{ClusterState, FeatureLevel};
+    use std::sync::Arc;
+
+    #[test]
+    fn next_step_names_only_commands_of_the_feature_level() {
+        for (shown, cause, is_source_fenced) in [
+            (Promoted, None, false),
+            (Fenced, None, false),
+            (Broken, None, false),
+            (Copying, Some(Cause::Standby), false),
+            (Following, Some(Cause::Replaced), false),
+            (Following, None, true),
+            (Following, None, false),
+        ] {
+            let failure = cause.map(|it| Error::Source(it, String::new()));
+            let source_kind = Some(Kind::Etcd);
+            let contact = Contact { failure, is_source_fenced, source_kind, ..Contact::default() };
+            let mut status = StatusResponse::default();
+            status.set_state(shown);
+            status.source_urls.push("http://source:2379".to_owned());
+            for feature_level in [FeatureLevel::FOLLOWING, FeatureLevel::SWITCHOVER] {
+                let cluster = Arc::new(ClusterState {
+                    feature_level,
+                    members: Default::default(),
+                    alarms: Default::default(),
+                    auth: Default::default(),
+                    times: Default::default(),
+                    archived: Default::default(),
+                    following: Default::default(),
+                });
+                let state = State { cluster, store: store::Store::default().view() };
+                let step = next_step(&state, &contact, &status);
+                let commands = ["follow start", "follow restart", "follow stop", "follow relay"];
+                let needs_level = commands.iter().any(|it| step.contains(it));
+                assert_eq!(needs_level, state.can_switch_over(), "{step}");
+            }
+        }
     }
 }

@@ -19,6 +19,9 @@ use wire::log::follow_change::Step;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 const REPORT_POLL: Duration = Duration::from_millis(100);
 
+const NOT_RESTORED: &str = "--old-primary is only for a restored cluster that accepts writes, and \
+    has feature level 17; see `raft-kv upgrade status`";
+
 /// The finding at one URL. Of several, the last in this order counts.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Presence {
@@ -53,7 +56,7 @@ pub(crate) async fn take_over(
     match following.phase() {
         Phase::Primary | Phase::Fenced if outranks => require_absence(host, &request.urls).await?,
         _ if !request.urls.is_empty() => {
-            return refused("--old-primary is only for a restored cluster that accepts writes");
+            return refused(NOT_RESTORED);
         }
         Phase::Primary => return refused("this cluster does not follow another"),
         Phase::Fenced if following.fences == [0] && following.successor.is_none() => {
