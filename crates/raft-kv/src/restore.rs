@@ -1,7 +1,7 @@
 //! The second half of every restore: the flags that describe the new member, and its directory.
 
 use cli::Progress;
-use replica::{Dataset, Member};
+use replica::{Dataset, FeatureLevel, Member};
 use rustix::fs::{AtFlags, Mode, OFlags, chownat};
 use rustix::process::{Gid, Uid, geteuid};
 use server::{DataDir, RestoreTarget, ServerName};
@@ -131,6 +131,9 @@ impl CheckedTarget {
                  `raft-kv follow promote --source-lost --force --old-primary=URLS` after the start.",
             );
         }
+        if let Some(note) = level_note(&dataset) {
+            cli::print_error(note);
+        }
         let found = dataset.store.revision();
         if self.bump > 0 {
             dataset.store = (dataset.store.bumped(self.bump))
@@ -171,6 +174,25 @@ impl CheckedTarget {
         });
         Ok(())
     }
+}
+
+/// Describes the feature level of the restored cluster, unless that is the latest.
+fn level_note(dataset: &Dataset) -> Option<String> {
+    let level = dataset.first_level();
+    let is_raised = level > dataset.source_level?.max(FeatureLevel::RESTORED_MIN);
+    let warning = if is_raised {
+        " This data needs that level, which release 0.2.0 cannot open; to return to 0.2.0, \
+         restore with it."
+    } else {
+        ""
+    };
+    (level < FeatureLevel::LATEST).then(|| {
+        format!(
+            "The cluster starts at feature level {}, where --hold-upgrade keeps it until \
+             `raft-kv upgrade finish`.{warning}",
+            level.0
+        )
+    })
 }
 
 /// Warns if the server's variable for a flag has another value than the restore uses.
@@ -264,6 +286,18 @@ pub fn write_directory(
 mod tests {
     use super::*;
     use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+
+    #[test]
+    fn restored_level_exceeds_the_sources_only_as_needed_and_with_a_note() {
+        assert_eq!(Dataset::default().first_level(), FeatureLevel::LATEST);
+        for (source, generation, level) in [(1, 0, 15), (15, 0, 15), (15, 7, 17), (18, 7, 18)] {
+            let source_level = Some(FeatureLevel(source));
+            let dataset = Dataset { generation, source_level, ..Dataset::default() };
+            assert_eq!(dataset.first_level(), FeatureLevel(level));
+            let note = level_note(&dataset).unwrap_or_default();
+            assert_eq!(note.contains("cannot open"), level == 17, "{note}");
+        }
+    }
 
     #[test]
     fn each_exit_signal_interrupts_a_restore() {

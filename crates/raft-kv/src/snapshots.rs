@@ -4,7 +4,7 @@ use crate::kv_hash::kv_hash;
 use crate::restore::Target;
 use clap::builder::BoolishValueParser;
 use cli::{FileReport, Global, Progress};
-use replica::Dataset;
+use replica::{Dataset, FeatureLevel};
 use server::ServerName;
 use snapshot::{Contents, HashCheck};
 use std::fs::File;
@@ -115,12 +115,12 @@ fn restore(options: &Restore) -> Result<(), String> {
             first.0
         ));
     }
-    // The format has no time.
+    // The format has no time, and no feature level.
     let modified = options.file.metadata().and_then(|file| file.modified()).ok();
     let time = modified.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
     let time = time.map_or("an unknown time".to_owned(), |time| cli::local_time(time.as_secs()));
-    target
-        .write(Dataset { store, auth, generation }, &format!("the file, last modified at {time},"))
+    let dataset = Dataset { store, auth, generation, source_level: Some(FeatureLevel::FIRST) };
+    target.write(dataset, &format!("the file, last modified at {time},"))
 }
 
 fn load(path: &Path, check: HashCheck, scratch: &Path) -> Result<Contents, String> {

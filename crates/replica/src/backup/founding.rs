@@ -30,6 +30,23 @@ pub struct Dataset {
     pub auth: Auth,
     /// See [`Following::generation`].
     pub generation: i64,
+    /// A feature level that the source had reached; `None` for a new cluster.
+    pub source_level: Option<FeatureLevel>,
+}
+
+impl Dataset {
+    /// Returns the level at which the cluster starts. It exceeds the source's only as far as the
+    /// data needs, so that `--hold-upgrade` keeps the way back to the previous release.
+    pub fn first_level(&self) -> FeatureLevel {
+        let needed = if self.generation > 0 {
+            FeatureLevel::SWITCHOVER
+        } else if self.store.as_view().cache().inherited().is_empty() {
+            FeatureLevel::RESTORED_MIN
+        } else {
+            FeatureLevel::MISSING_VALUES
+        };
+        self.source_level.unwrap_or(FeatureLevel::LATEST).max(needed)
+    }
 }
 
 /// Writes the checkpoint and the log of one of the `founders` of a cluster that begins with
@@ -53,7 +70,7 @@ pub fn found_cluster<D: Disk>(
     // As in a forced new cluster, this version tells the old members that these were not wiped.
     let members = Members { version: VERSIONS_SKIPPED, ..Members::first(founders) };
     let cluster = ClusterState {
-        feature_level: FeatureLevel::LATEST,
+        feature_level: dataset.first_level(),
         members: members.clone(),
         auth: Arc::new(dataset.auth.for_new_history()),
         following: Following::restored(dataset.generation),

@@ -155,7 +155,7 @@ impl Replay {
         let following = &self.state.cluster().following;
         let (store, generation) =
             (following.whole(self.state.copy_store()), following.generation());
-        Dataset { store, auth, generation }
+        Dataset { store, auth, generation, source_level: Some(self.state.feature_level()) }
     }
 }
 

@@ -74,7 +74,7 @@ fn data_directory_of_0_2_0_keeps_its_level_until_root_finishes_the_upgrade() {
 fn snapshots_restore_keys_leases_and_users() {
     block_on(async {
         for release in WITH_BACKUPS {
-            let mut cluster = Cluster::new(Kind::RaftKv, 1, &[]);
+            let mut cluster = Cluster::new(Kind::RaftKv, 1, &["--hold-upgrade"]);
             let member = &mut cluster.members[0];
             let file = tempfile::NamedTempFile::new().unwrap();
             fs::write(&file, gunzip(fixture(&format!("{release}/snapshot.db.gz")))).unwrap();
@@ -84,6 +84,27 @@ fn snapshots_restore_keys_leases_and_users() {
             start(member).await;
             assert_state(member, RecordedArchive::copy(&format!("{release}/archive")).newest());
             assert_leases_and_users(member);
+            assert_eq!(query(member, &[ROOT, "upgrade", "status"])["featureLevel"], 15);
+        }
+    });
+}
+
+#[test]
+fn restored_archives_stay_at_a_low_level_only_while_held() {
+    block_on(async {
+        // The second archive belongs to a promoted cluster.
+        for (archive, first) in [("53932d2a/archive", 15), ("0.2.0/archive", 17)] {
+            let recorded = RecordedArchive::copy(archive);
+            let mut cluster = Cluster::new(Kind::RaftKv, 1, &[]);
+            let member = &mut cluster.members[0];
+            stdout(recorded.archive.restore(member, "--bump-revision=0").await);
+            for (holds, level) in [("true", first), ("false", replica::FeatureLevel::LATEST.0)] {
+                member.set_flag("hold-upgrade", holds);
+                start(member).await;
+                let status = || query(member, &[ROOT, "upgrade", "status"]);
+                until("the level is reached", async || status()["featureLevel"] == level).await;
+                member.kill();
+            }
         }
     });
 }

@@ -14,7 +14,9 @@ use super::{
 };
 use crate::support::archive::{Archive, assert_restorable, until_archived};
 use crate::support::cluster::{Cluster, Kind, Member, connect, wait_until_member_serves};
-use crate::support::command::{Run as _, assert_prints, client, isolated, revision, stdout};
+use crate::support::command::{
+    Run as _, assert_prints, client, isolated, raft_kv, revision, stdout,
+};
 use crate::support::store::{put, until};
 use crate::support::{run_alone, seed};
 
@@ -95,6 +97,7 @@ async fn go_back_and_forward(cluster: &mut Cluster, archive: &Archive, earlier: 
     }
     let status: Value = stdout(client(cluster, "upgrade status -w json").await).parse().unwrap();
     assert!(status["state"] == "held" && status["featureLevel"] == OLD_LEVEL.0, "{status}");
+    Box::pin(assert_restores_open_with(earlier, archive, cluster)).await;
     assert_prints(&client(cluster, "upgrade finish").await, true, &["no upgrade is pending"]);
     for member in &cluster.members {
         until("the level rises", async || logged_level(member) == FeatureLevel::LATEST).await;
@@ -144,4 +147,25 @@ async fn assert_restores_with(earlier: &Path, archive: &Archive, cluster: &Clust
     wait_until_member_serves(member).await;
     let expected = connect(&cluster.members[cluster.leader().await]).hash_kv(at).await.unwrap();
     assert_eq!(connect(member).hash_kv(0).await.unwrap().hash, expected.hash);
+}
+
+/// Checks that the `earlier` build opens directories that this build has restored and written to.
+async fn assert_restores_open_with(earlier: &Path, archive: &Archive, cluster: &Cluster) {
+    let (folder, endpoint) = (tempfile::tempdir().unwrap(), cluster.members[0].endpoint());
+    let file = format!("{}/snapshot.db", folder.path().display());
+    raft_kv(&format!("--endpoints={endpoint} snapshot save {file}")).succeeds();
+    for restore in ["backup restore".to_owned(), format!("snapshot restore {file}")] {
+        let mut restored = Cluster::new(Kind::RaftKv, 1, &[]);
+        let member = &mut restored.members[0];
+        let words = format!("{restore} {}", member.restore_flags().join(" "));
+        raft_kv(&words).env("ETCD_BACKUP_URL", &archive.url).succeeds();
+        member.wrapper = ["env", "ETCD_HOLD_UPGRADE=true"].map(str::to_owned).into();
+        for program in [None, Some(earlier.to_owned())] {
+            member.program = program;
+            member.start();
+            wait_until_member_serves(member).await;
+            put(&connect(member), "key", 4000).await.unwrap();
+            stop_member(member).await;
+        }
+    }
 }
