@@ -6,6 +6,7 @@ use super::subjects;
 use crate::base::fair_queue::Holder;
 use crate::base::limits::RECORDED_KEY_BYTES;
 use crate::base::logging::{SECURITY, key_text};
+use crate::net::connections::account::Account;
 use crate::node::shared::Shared;
 use crate::node::threads::pending_requests::submit_and_wait;
 use crate::rpc::auth::simple_token::SimpleToken;
@@ -31,7 +32,8 @@ type Changed = pb::AuthEnableResponse;
 /// The RPCs of `etcdserverpb.Auth`.
 pub(super) const RPCS: &[Rpc] = &[
     Rpc::unary("Authenticate", Rule::Open, &["auth/authenticate"], |it, by, message, call| {
-        serve(it, by, message, call, Served::login);
+        let account = Arc::clone(&call.budget.account);
+        call.answer_in_task(message, |request| Served::new(it, by).login(request, account));
     })
     .scope(Scope::Login)
     .about(Kind::Administration, subjects::user),
@@ -155,9 +157,13 @@ impl Served {
     async fn login(
         self,
         request: pb::AuthenticateRequest,
+        account: Arc<Account>,
     ) -> Result<pb::AuthenticateResponse, Status> {
-        let name = request.name[..request.name.floor_char_boundary(RECORDED_KEY_BYTES)].to_owned();
-        let result = self.try_login(request).await;
+        let result = self.try_login(&request).await;
+        if result.is_ok() {
+            account.note_login(&request.name);
+        }
+        let name = &request.name[..request.name.floor_char_boundary(RECORDED_KEY_BYTES)];
         let wrong = [status::authentication_failed(), no_password_user()];
         if result
             .as_ref()
@@ -171,7 +177,7 @@ impl Served {
 
     async fn try_login(
         &self,
-        request: pb::AuthenticateRequest,
+        request: &pb::AuthenticateRequest,
     ) -> Result<pb::AuthenticateResponse, Status> {
         // An operator needs the status most when there is no leader. If this member has missed a
         // password change, the token ends wherever that change is known.
@@ -181,7 +187,7 @@ impl Served {
             read = self.read(None) => return self.login_with(&read?.1, request).await,
         }
         let auth = Arc::clone(&self.service.published.load().cluster.auth);
-        if let Ok(response) = self.login_with(&auth, request.clone()).await {
+        if let Ok(response) = self.login_with(&auth, request).await {
             return Ok(response);
         }
         self.login_with(&self.read(None).await?.1, request).await
@@ -190,7 +196,7 @@ impl Served {
     async fn login_with(
         &self,
         auth: &Auth,
-        request: pb::AuthenticateRequest,
+        request: &pb::AuthenticateRequest,
     ) -> Result<pb::AuthenticateResponse, Status> {
         if !auth.is_enabled() {
             return Err(Status::failed_precondition(format!("etcdserver: {NOT_ENABLED}")));
@@ -214,7 +220,7 @@ impl Served {
             return Err(status::authentication_failed());
         }
         let header = Some(self.service.header_of(&state));
-        let token = self.service.access.identifier().issue(&name, &state.cluster.auth)?;
+        let token = self.service.access.identifier().issue(name, &state.cluster.auth)?;
         Ok(pb::AuthenticateResponse { header, token })
     }
 

@@ -55,6 +55,24 @@ fn leaked_streams_end_for_another_user_and_keep_no_renewal_from_their_own() {
 }
 
 #[test]
+fn connection_counts_for_its_user_from_a_successful_login_on() {
+    block_on(async {
+        let cluster = teams::start(&[]).await;
+        let member = &cluster.members[0];
+        let (root, connections) = (login(member, "root").await, [(); 8].map(|()| connect(member)));
+        for (password, largest) in [("wrong", ""), (teams::PASSWORD, "a")] {
+            for connection in &connections {
+                assert_eq!(connection.login("a", password).await.is_ok(), largest == "a");
+            }
+            let holders: proto::sharing::HoldersResponse =
+                root.typed("/raftkv.sharing.v1.Sharing/Holders", &()).await.unwrap();
+            let budget = holders.budgets.iter().find(|it| it.name == "connections").unwrap();
+            assert_eq!(budget.user, largest);
+        }
+    });
+}
+
+#[test]
 fn watchers_of_one_connection_make_room_for_those_of_another() {
     block_on(async {
         let cluster = Cluster::start(Kind::RaftKv, 1, &["--memory-limit=256MiB"]).await;

@@ -34,13 +34,19 @@ pub(super) async fn log_in(
     let response = call.await?;
     refuse_during_cutover(service)?;
     if let Response::Whole(response) = &response {
-        let AuthenticateRequest { name, .. } = decode(request)?;
+        let name = name_in(request)?;
         let AuthenticateResponse { token, .. } = decode(response.clone())?;
         if auth.is_enabled() && auth.user(name.as_bytes()).is_some() {
             service.access.identifier().adopt(token.as_bytes(), &name, &auth);
         }
     }
     Ok(response)
+}
+
+/// Returns the user that a login names.
+pub(super) fn name_in(request: Bytes) -> Result<String, Status> {
+    let AuthenticateRequest { name, .. } = decode(request)?;
+    Ok(name)
 }
 
 /// Makes a login wait like a write that the fence refuses. The source's token is about to end at the

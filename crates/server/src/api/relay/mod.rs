@@ -99,9 +99,13 @@ fn unary(service: &Arc<Shared>, caller: &Caller, message: Bytes, call: Call) {
             let relayed =
                 || Box::pin(relay_unary(host(&service, waits), target, &client, &message));
             if !waits {
-                let charge =
-                    share.0.acquire(Resource::Results, unread_bytes(RELAY_WINDOW_BYTES)).await;
+                let charge = Arc::clone(&share.0)
+                    .acquire(Resource::Results, unread_bytes(RELAY_WINDOW_BYTES))
+                    .await;
                 let response = relayed().await?;
+                if target.is_login() && response.is_some() {
+                    share.0.account.note_login(&logins::name_in(message.clone())?);
+                }
                 return Ok((response, Some(charge), client));
             }
             // A claim is the same if it is made again, so this cluster continues the wait.

@@ -117,6 +117,14 @@ impl Account {
         self.belongs_to(name) || self.admit_user(name)
     }
 
+    /// Gives a connection without a user to the one who has logged in on it. Otherwise it would be the
+    /// first to be closed until its next call.
+    pub fn note_login(&self, name: &str) {
+        if self.belongs_to(b"") {
+            self.identify(name.as_bytes());
+        }
+    }
+
     #[inline]
     pub(super) fn belongs_to(&self, user: &[u8]) -> bool {
         self.state().user.name == user

@@ -81,7 +81,7 @@ impl Passwords {
     pub async fn verify(
         &self,
         holder: Holder,
-        password: String,
+        password: &str,
         hash: Bytes,
     ) -> Result<bool, Status> {
         // bcrypt ignores the rest, which would only occupy the queue.
