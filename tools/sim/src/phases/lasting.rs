@@ -116,8 +116,11 @@ impl Cluster {
     }
 
     /// Checks that a majority of the members serves writes and reads.
+    ///
+    /// The load at the others can exceed what a slow disk stores in checkpoints. Its member must then
+    /// count as unhealthy, and catch up once the load ends.
     fn gets_done_by_majority(&mut self) {
-        let end = self.events.now() + self.good_time();
+        let mut end = self.events.now() + self.good_time();
         loop {
             let mut serving = self.ids();
             serving.retain(|id| {
@@ -128,6 +131,9 @@ impl Cluster {
             if serving.len() > self.ids().len() / 2 {
                 return;
             }
+            if self.events.now() >= end && self.is_loaded && self.lacks_only_slow(&serving) {
+                (self.is_loaded, end) = (false, self.events.now() + 8 * self.good_time());
+            }
             let leader = self.leader();
             assert!(
                 self.events.now() < end,
@@ -135,6 +141,17 @@ impl Cluster {
             );
             self.let_pass(2);
         }
+    }
+
+    /// Returns whether the leader serves, and each running member that does not has a slow disk and
+    /// an ailment.
+    fn lacks_only_slow(&mut self, serving: &[NodeId]) -> bool {
+        let Some(leader) = self.leader().filter(|it| serving.contains(it)) else { return false };
+        self.ids().into_iter().filter(|id| !serving.contains(id)).all(|id| {
+            let is_ailing =
+                self.verdict(leader).is_some_and(|it| it.members[&id].ailment.is_some());
+            !self.is_alive(id) || is_ailing && self.machine(id).sync_time > 0
+        })
     }
 
     fn compacts(&mut self, via: NodeId) {
