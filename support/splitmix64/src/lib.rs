@@ -54,6 +54,14 @@ impl SplitMix64 {
         mixed ^ (mixed >> 31)
     }
 
+    /// Overwrites `bytes` with the next numbers, in little-endian order.
+    pub fn fill(&mut self, bytes: &mut [u8]) {
+        for chunk in bytes.chunks_mut(8) {
+            let len = chunk.len();
+            chunk.copy_from_slice(&self.next().to_le_bytes()[..len]);
+        }
+    }
+
     /// Returns a number below `bound`, or 0 if that is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound.max(1)

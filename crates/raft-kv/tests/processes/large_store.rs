@@ -47,11 +47,10 @@ fn get(number: usize) -> pb::RangeRequest {
 impl Data {
     /// Returns a value that begins with its key, and is otherwise random.
     fn value(self, number: usize) -> Bytes {
-        let mut random = SplitMix64::new(number as u64);
+        let mut random = vec![0; self.value_bytes];
+        SplitMix64::new(number as u64).fill(&mut random);
         let mut value = format!("<{number:07}>").into_bytes();
-        while value.len() < self.value_bytes {
-            value.extend_from_slice(&random.next().to_le_bytes());
-        }
+        value.append(&mut random);
         value.truncate(self.value_bytes);
         value.into()
     }

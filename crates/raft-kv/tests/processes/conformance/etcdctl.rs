@@ -185,6 +185,8 @@ impl Program {
     fn run(&self, line: &Line, cluster: &Cluster, id: &mut String) -> Seen {
         let (words, input) = line;
         let mut command = isolated(&self.path);
+        // A Go program then starts with less CPU time.
+        command.env("GOMAXPROCS", "1").env("GOGC", "400");
         let words_given = words.split(' ').map(|word| word.replace('_', " "));
         command
             .args(self.first)

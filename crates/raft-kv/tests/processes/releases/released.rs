@@ -296,9 +296,15 @@ fn unpack(from: &Path, to: &Path) {
             continue;
         };
         let mut bytes = gunzip(packed.path());
-        for at in SECTOR..bytes.len() {
-            bytes[at] ^= bytes[at - SECTOR];
+        // A loop over single bytes takes seconds for each segment in an unoptimised build.
+        let len = bytes.len();
+        bytes.resize(len.next_multiple_of(16), 0);
+        let (words, _) = bytes.as_chunks_mut::<16>();
+        for at in SECTOR / 16..words.len() {
+            let earlier = u128::from_ne_bytes(words[at - SECTOR / 16]);
+            words[at] = (u128::from_ne_bytes(words[at]) ^ earlier).to_ne_bytes();
         }
+        bytes.truncate(len);
         fs::write(to.join(name), bytes).unwrap();
     }
 }

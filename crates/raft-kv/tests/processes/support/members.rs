@@ -1,6 +1,6 @@
 //! Steps and checks for clusters whose members join, move or must not start.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use raft_kv_client::Client;
 
@@ -25,6 +25,7 @@ pub fn succeeds(cluster: &Cluster, words: &str) -> String {
             Ok(output) => return output,
             Err(why) => assert!(start.elapsed() < START_LIMIT, "{words}: {why}"),
         }
+        std::thread::sleep(Duration::from_millis(50));
     }
 }
 
