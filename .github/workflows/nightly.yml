@@ -21,7 +21,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [sim, consensus, models, faults, conformance, drills, planted, fuzz, upgrade, snapshots,
+        part: [full, sim, consensus, models, faults, conformance, drills, planted, fuzz, upgrade, snapshots,
           following, backup, clients, patroni, kubernetes, chart, image, packages, guided, console,
           monitoring, etcd-common, etcd-e2e, space, large, release, bench, deps, arm64]
     steps:

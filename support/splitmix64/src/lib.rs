@@ -29,6 +29,11 @@ pub fn count_from_env(name: &str, default: u64) -> u64 {
     }
 }
 
+/// Returns the size of a slow test: `full` if `RAFT_KV_FULL_SIZE` is 1, and `gate` by default.
+pub fn sized<T>(gate: T, full: T) -> T {
+    if count_from_env("RAFT_KV_FULL_SIZE", 0) == 0 { gate } else { full }
+}
+
 /// A sequence of random numbers that its seed determines.
 #[derive(Clone, Debug)]
 pub struct SplitMix64(u64);
