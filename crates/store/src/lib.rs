@@ -120,9 +120,10 @@ pub use values::{
 };
 pub use view::{IsWanted, LEASE_OVERHEAD, Tally, View};
 
-/// Configures a property test to run `cases` cases, drawn from the seed of the test run.
+/// Configures a property test to run `cases` cases at full size, drawn from the seed of the test run.
 #[cfg(test)]
 fn seeded_cases(cases: u32) -> proptest::test_runner::Config {
     let rng_seed = proptest::test_runner::RngSeed::Fixed(splitmix64::test_seed());
+    let cases = splitmix64::sized(cases / 5, cases);
     proptest::test_runner::Config { cases, rng_seed, ..Default::default() }
 }

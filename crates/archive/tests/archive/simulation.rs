@@ -10,7 +10,7 @@ use crate::member::*;
 use archive::Schedule;
 use cluster::Cluster;
 use rules::Rules;
-use splitmix64::{count_from_env, test_seeds};
+use splitmix64::{count_from_env, sized, test_seeds};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,7 +65,7 @@ fn seed_determines_the_archive() {
 }
 
 fn simulate(faults: &[Fault]) {
-    for seed in test_seeds(count_from_env("RAFT_KV_RUNS", 4)) {
+    for seed in test_seeds(count_from_env("RAFT_KV_RUNS", sized(1, 4))) {
         println!("RAFT_KV_SEED={seed} RAFT_KV_RUNS=1");
         run(seed, faults);
     }

@@ -4,7 +4,7 @@
 use proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 use raft::{Body, Message, NodeId};
 use replica::{Input, LeaseQuery, PeerMessage, Proposal, Reply, RequestKind};
-use splitmix64::SplitMix64;
+use splitmix64::{SplitMix64, sized};
 use store::LeaseId;
 
 use crate::cluster::{Cluster, Envelope, TICK};
@@ -13,7 +13,6 @@ const LEASE: LeaseId = LeaseId(7);
 /// The time-to-live in seconds: longer than a run.
 const TTL: i64 = 1000;
 const HEARTBEAT_TICKS: i64 = 2;
-const SEEDS: u64 = 100;
 /// Other leases in some runs: more than one message tells of.
 const OTHERS: i64 = 800;
 
@@ -158,7 +157,7 @@ impl Run {
 #[test]
 fn a_new_leader_knows_the_time_that_is_left() {
     use Fault::{Behind, CutOff, Delayed, FarBehind, Paused};
-    for seed in 0..SEEDS {
+    for seed in 0..sized(20, 100) {
         let mut run = Run::new(seed);
         for _ in 0..5 {
             let leader = run.cluster.leader().unwrap();

@@ -52,7 +52,9 @@ fn comes_back_whole(mut cluster: Cluster, victim: NodeId, what: &str) {
 fn members_heal_a_changed_sector_anywhere() {
     let mut rng = SplitMix64::new(1);
     let (mut changed, mut kinds, mut outlooks) = (0, BTreeSet::new(), BTreeSet::new());
-    while changed < splitmix64::count_from_env("REPLICA_SECTORS", 200) {
+    let count = splitmix64::count_from_env("REPLICA_SECTORS", 200);
+    // A short run continues until it has covered every case.
+    while changed < count || (changed < 200 && (kinds.len() < 4 * 3 || outlooks.len() < 2)) {
         let (cluster, victim) = cluster_with_one_down(rng.below(4));
         let disk = cluster.slots[&victim].disk.clone();
         let all = disk.names().unwrap();

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use splitmix64::{SplitMix64, test_seed};
+use splitmix64::{SplitMix64, sized, test_seed};
 use wal::{
     Batch, Entry, EntryId, Fault, HardState, Identity, Incarnation, MemoryDisk, Options, Wal,
 };
@@ -21,9 +21,8 @@ const OPTIONS: Options = Options {
     kept_elsewhere: 0,
     check_entry: |_, _| Ok(()),
 };
-/// Up to so many unsynced things, all subsets are tried; beyond, a sample of this many.
+/// Up to so many unsynced things, all subsets are tried; beyond, a sample.
 const EXHAUSTIVE_MAX: usize = 6;
-const SAMPLES: usize = 48;
 
 enum Step {
     Append(Batch),
@@ -280,7 +279,7 @@ fn losses(unsynced: usize, random: &mut SplitMix64, mut each: impl FnMut(&dyn Fn
         each(&|other| other != thing);
         each(&|other| other == thing);
     }
-    for _ in 0..SAMPLES {
+    for _ in 0..sized(6, 48) {
         let seed = random.next();
         // From hardly anything kept to nearly all.
         let share = random.below(9) + 1;
@@ -336,7 +335,7 @@ fn crash_everywhere(script: fn() -> Vec<Step>, last: usize) {
             second.schedule_fault(again, Fault::PowerLoss);
             assert!(Wal::open(second.clone(), OPTIONS).is_err(), "{context}: stopped at {again}");
             let context = format!("{context}, again at operation {again} of the recovery");
-            for _ in 0..3 {
+            for _ in 0..sized(1, 3) {
                 let seed = random.next();
                 let kept = |thing| SplitMix64::new(seed ^ thing as u64).below(2) == 1;
                 check(&second.after_power_loss(kept), &allowed, &context);
@@ -348,5 +347,5 @@ fn crash_everywhere(script: fn() -> Vec<Step>, last: usize) {
         "{} operations, {crashes} crashes, {second_crashes} with a second one",
         whole.operations()
     );
-    assert!(crashes > 2000, "the losses were tried");
+    assert!(crashes > sized(600, 2000), "the losses were tried");
 }

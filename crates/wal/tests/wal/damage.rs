@@ -1,6 +1,7 @@
 //! Rot, lost files, foreign files and errors of the disk: reported or harmless, never silent.
 
 use bytes::Bytes;
+use splitmix64::sized;
 use wal::{
     Batch, Disk, DiskFile, Entry, EntryId, Fault, FileDisk, HardState, Identity, Incarnation,
     MemoryDisk, Options, Recovered, Verdict, Wal, WalError,
@@ -59,8 +60,9 @@ fn flipped_bits_are_harmless_or_reported() {
     let mut reported = 0;
     let mut put_right = 0;
     let mut harmless = 0;
+    let bits_per_byte: usize = sized(1, 8);
     for (name, bytes) in log.files() {
-        for bit in 0..bytes.len() * 8 {
+        for bit in (0..bytes.len() * 8).filter(|bit| (bit + bit / 8) % 8 < bits_per_byte) {
             let mut rotten = bytes.clone();
             rotten[bit / 8] ^= 1 << (bit % 8);
             let disk = log.copy();
@@ -81,8 +83,12 @@ fn flipped_bits_are_harmless_or_reported() {
         }
     }
     println!("{reported} reported, {put_right} put right with a warning, {harmless} harmless");
-    assert_eq!(reported, 3 * 4096 * 8, "every bit of the three batches matters");
-    assert_eq!(put_right, (4 * 4096 + 4096) * 8, "META's copies and the room never written");
+    assert_eq!(reported, 3 * 4096 * bits_per_byte, "every bit of the three batches matters");
+    assert_eq!(
+        put_right,
+        (4 * 4096 + 4096) * bits_per_byte,
+        "META's copies and the room never written"
+    );
 }
 
 #[test]

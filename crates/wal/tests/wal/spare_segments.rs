@@ -1,6 +1,7 @@
 //! Segments get the files of released ones, so that a batch costs the disk its own blocks and no others.
 
 use bytes::Bytes;
+use splitmix64::sized;
 use wal::{
     Batch, Entry, EntryId, HardState, Identity, MemoryDisk, Options, Recovered, Verdict, Wal,
     WalError,
@@ -116,11 +117,12 @@ fn flipped_bits_in_what_an_earlier_segment_left_are_harmless() {
     let log = reused_log();
     let name = name(4);
     let bytes = log.read(&name).unwrap();
+    let stride: usize = sized(9, 1);
     for bit in 0..bytes.len() * 8 {
         let block = bit / 8 / BLOCK;
-        // All bits of one block, and some of the others.
+        // All bits of one block at full size, and some of the others.
         let is_some = bit % 61 == 0;
-        if block != 3 && !is_some {
+        if (block != 3 || !bit.is_multiple_of(stride)) && !is_some {
             continue;
         }
         let disk = log.copy();

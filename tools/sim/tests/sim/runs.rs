@@ -3,7 +3,7 @@
 //! `SIM_RUNS` is the number of runs, and `RAFT_KV_SEED` is the seed of the first one.
 
 use sim::{Failure, Overrides, Report};
-use splitmix64::{count_from_env, test_seeds};
+use splitmix64::{count_from_env, sized, test_seeds};
 
 fn run(seed: u64) -> Report {
     sim::run(seed, &Overrides::default(), false)
@@ -34,14 +34,14 @@ fn runs_break_no_rule() {
 #[test]
 fn seeds_that_failed_once_do_not_fail_again() {
     sim::catch_panics();
-    for kept in sim::regression_seeds() {
+    for kept in sim::regression_seeds().step_by(sized(5, 1)) {
         run(kept.seed);
     }
 }
 
 #[test]
 fn a_seed_is_the_same_run_every_time_byte_for_byte() {
-    for seed in [3, 4, 5] {
+    for seed in 3..=sized(3, 5) {
         let traced = || sim::run(seed, &Overrides::default(), true).unwrap();
         let (first, second) = (traced(), traced());
         assert!(first.trace == second.trace, "seed {seed} gives two traces");

@@ -12,6 +12,7 @@ use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use prost::Message;
 use proto::etcdserverpb as pb;
+use splitmix64::sized;
 
 use crate::support::cluster::{Cluster, Kind};
 use crate::support::http2::{
@@ -455,7 +456,8 @@ fn requests_that_were_given_up_while_a_member_stood_still_leave_others_their_con
 
 #[test]
 fn a_flood_of_given_up_requests_holds_nobody_up() {
-    const REQUESTS: u32 = 100_000;
+    // Both sizes exceed the server's `UNACCEPTED_RESETS_MAX`.
+    let count: u32 = sized(35_000, 100_000);
     run_alone(async {
         let cluster = Cluster::start(Kind::RaftKv, 1, &["--network-threads=1"]).await;
         let endpoint = cluster.endpoints()[0].clone();
@@ -463,13 +465,13 @@ fn a_flood_of_given_up_requests_holds_nobody_up() {
             let endpoint = endpoint.clone();
             move || {
                 let mut socket = Frames::new(&endpoint);
-                for first in (0..REQUESTS).step_by(1000) {
+                for first in (0..count).step_by(1000) {
                     let requests = (first..first + 1000).map(|n| request(2 * n + 1, true));
                     socket.send(&requests.collect::<Vec<_>>().concat());
                 }
                 // All was read, and the connection is still there.
-                socket.send(&request(2 * REQUESTS + 1, false));
-                socket.wait_for_end(2 * REQUESTS + 1);
+                socket.send(&request(2 * count + 1, false));
+                socket.wait_for_end(2 * count + 1);
             }
         });
         let connection = Connection::new(&endpoint, LIMIT);

@@ -3,6 +3,7 @@
 use std::fs;
 
 use rustix::process::Signal;
+use splitmix64::sized;
 use tempfile::NamedTempFile;
 
 use crate::support::block_on;
@@ -100,8 +101,9 @@ fn import_changes_nothing_if_the_file_is_invalid_or_does_not_fit() {
 #[test]
 fn interrupted_import_is_reported_and_a_second_run_completes_it() {
     block_on(async {
+        let count: usize = sized(1000, 3000);
         let source = Cluster::start(Kind::RaftKv, 1, &[]).await;
-        load(&connect(&source.members[0]), 3000, 1, 0).await;
+        load(&connect(&source.members[0]), count, 1, 0).await;
         let (_file, words) = save_and_delete(&source, "export key").await;
         // With one key in each transaction, the command runs long enough to be interrupted.
         let cluster = Cluster::start(Kind::RaftKv, 1, &["--max-txn-ops=1"]).await;
@@ -111,10 +113,10 @@ fn interrupted_import_is_reported_and_a_second_run_completes_it() {
         until("a key is imported", async || keys().await > 0).await;
         import.signal(Signal::INT);
         import.prints("Imported").await;
-        import.prints("The import of 3000 keys is incomplete").await;
+        import.prints(&format!("The import of {count} keys is incomplete")).await;
         assert!(!import.child.wait().unwrap().success());
         stdout(client(&cluster, &format!("{words} -y")).await);
-        assert_eq!(keys().await, 3000);
+        assert_eq!(keys().await, count as i64);
     });
 }
 

@@ -17,6 +17,7 @@ use proto::v3electionpb::{
 };
 use proto::v3lockpb::lock_client::LockClient;
 use proto::v3lockpb::{LockRequest, UnlockRequest};
+use splitmix64::sized;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
@@ -251,7 +252,7 @@ fn an_owner_that_asks_again_and_gives_up_at_any_moment_keeps_its_lock() {
         let mut clients = Clients::with_leases(&cluster.endpoints()[0]).await;
         let locked = clients.lock.lock(request("a", 17)).await.unwrap().into_inner();
         let mut waits = Duration::from_millis(1);
-        for _ in 0..200 {
+        for _ in 0..sized(70, 200) {
             let start = Instant::now();
             // Timers are too coarse. The time closes in on the moment before the answer.
             let gives_up = async move {

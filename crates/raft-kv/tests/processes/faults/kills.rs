@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `RAFT_KV_LEADER_KILLS` | rounds in which the leader is killed, 3 |
 //! | `RAFT_KV_CLUSTER_KILLS` | rounds in which all members are killed at once, 1 |
-//! | `RAFT_KV_PAUSES` | rounds in which the leader is stopped and continued, 2 |
+//! | `RAFT_KV_PAUSES` | rounds in which the leader is stopped and continued, 1 (2 at full size) |
 //! | `RAFT_KV_SEED` | repeats the choices of a run; the timing is the machine's |
 //! | `RAFT_KV_MEMBERS=etcd` | etcd in the place of our members, to test the test |
 
@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use proto::etcdserverpb as pb;
 use sim::check::linearizability::{self, Answer, Operation};
+use splitmix64::sized;
 use tokio::task::{JoinHandle, LocalSet};
 use tonic::{Status, TimeoutExpired};
 
@@ -169,7 +170,7 @@ async fn pause_leader(cluster: &Cluster, load: &Load) {
     cluster.members[leader].pause();
     tokio::time::sleep(PAUSE).await;
     cluster.members[leader].resume();
-    load.progress(500).await;
+    load.progress(sized(150, 500)).await;
 }
 
 #[test]
@@ -211,8 +212,8 @@ async fn record_history(seed: u64, mut cluster: Cluster) -> Vec<Operation> {
     let connect = || cluster.endpoints().iter().map(connection).collect();
     let recording = Recording::start(seed, 12, connect);
     let load = Rc::clone(&recording.load);
-    load.progress(1000).await;
-    for _ in 0..count_from_env("RAFT_KV_PAUSES", 2) {
+    load.progress(sized(300, 1000)).await;
+    for _ in 0..count_from_env("RAFT_KV_PAUSES", sized(1, 2)) {
         pause_leader(&cluster, &load).await;
     }
     for _ in 0..count_from_env("RAFT_KV_LEADER_KILLS", 3).div_ceil(3) {

@@ -16,7 +16,9 @@ use memchr::memmem;
 use proto::etcdserverpb as pb;
 use splitmix64::SplitMix64;
 
-use crate::support::cluster::{Cluster, Kind, START_LIMIT, wait_until_member_serves};
+use crate::support::cluster::{
+    Cluster, Kind, START_LIMIT, short_log_mib, wait_until_member_serves,
+};
 use crate::support::command::{Run as _, raft_kv};
 use crate::support::files::{SECTOR, damage};
 use crate::support::kv::{Connection, get_request, put_request};
@@ -26,8 +28,11 @@ use crate::support::{block_on, count_from_env, run_alone, seed};
 const WAITING: &str = "waiting for a member that has the corrupt data";
 /// Length of the values, in bytes.
 const VALUE_BYTES: usize = 256 << 10;
-/// Number of the first puts: enough for a checkpoint.
-const PUTS: usize = 300;
+
+/// Returns a number of puts that causes a checkpoint in [`Cluster::with_short_logs`].
+fn checkpoint_puts() -> usize {
+    5 * short_log_mib() as usize
+}
 
 async fn put(connection: &Connection, number: usize) -> i64 {
     let (key, value) = (format!("key/{}", number % 20), vec![number as u8; VALUE_BYTES]);
@@ -170,7 +175,7 @@ fn change_memory(process: u32, text: &[u8], first: u8) {
 fn a_member_whose_memory_changes_is_outvoted_and_serves_the_right_value_again() {
     run_alone(async {
         const VALUE: &str = "a value that all members had";
-        let cluster = &mut Cluster::start(Kind::RaftKv, 3, &[]).await;
+        let cluster = &mut Cluster::with_short_logs().await;
         let (leader, endpoints) = (cluster.leader().await, cluster.endpoints());
         let (faulty, writer) = ((leader + 1) % 3, Connection::new(&endpoints[leader], START_LIMIT));
         let read = async || {
@@ -200,7 +205,7 @@ fn a_member_whose_memory_changes_is_outvoted_and_serves_the_right_value_again() 
         change_memory(cluster.members[faulty].process_id(), &changed, VALUE.as_bytes()[0]);
 
         let mut revision = 0;
-        for number in 0..PUTS {
+        for number in 0..checkpoint_puts() {
             revision = put(&writer, number).await;
         }
         let member = &mut cluster.members[faulty];
@@ -248,10 +253,10 @@ fn damaged_members_come_back_whole() {
     run_alone(async {
         let (mut rng, damages) =
             (SplitMix64::new(seed("faults::repair")), count_from_env("RAFT_KV_DAMAGES", 3));
-        let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
+        let mut cluster = Cluster::with_short_logs().await;
         let endpoints = cluster.endpoints();
         let connection = Connection::new(&endpoints[0], START_LIMIT);
-        for number in 0..PUTS {
+        for number in 0..checkpoint_puts() {
             put(&connection, number).await;
         }
         for member in &cluster.members {

@@ -5,7 +5,7 @@ use std::path::Path;
 use proto::etcdserverpb as pb;
 use raft_kv_client::{Lock, Watch};
 use sim::check::linearizability::{self, Answer, Operation, Request};
-use splitmix64::SplitMix64;
+use splitmix64::{SplitMix64, sized};
 use store::{Command, Outcome, Revision};
 use tokio::task::LocalSet;
 
@@ -86,16 +86,16 @@ async fn move_under_load(program: Option<&Path>, victims: Victims, seed: u64) ->
     let lock = own.bob().lock(Lock::new("lock").ttl(60)).await.unwrap();
     let mut watch = own.client("alice").watch(Watch::prefix("key")).await.unwrap();
     let recording = Recording::start(seed, 6, || own.connections("alice"));
-    recording.load.progress(300).await;
+    recording.load.progress(sized(100, 300)).await;
     interrupt(&mut own, &mut etcd, victims, &mut SplitMix64::new(seed)).await;
     // Whether it was completed or undone, writes continue by themselves.
-    recording.load.progress(300).await;
+    recording.load.progress(sized(100, 300)).await;
     until("the cluster is promoted", async || {
         own.run("follow promote --yes").await;
         own.status().await["state"] == "promoted"
     })
     .await;
-    recording.load.progress(300).await;
+    recording.load.progress(sized(100, 300)).await;
     let mut history = recording.finish().await;
 
     let promoted_at = own.status().await["promoted_revision"].as_i64().unwrap();

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use raft_kv_client::{Client, Get};
+use splitmix64::sized;
 
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member, connect, free_port};
@@ -28,6 +30,9 @@ impl Writer {
                 count += i64::from(is_done);
                 if is_done && is_over.load(Ordering::Relaxed) {
                     break;
+                }
+                if let Some(pause) = sized(Some(Duration::from_millis(20)), None) {
+                    tokio::time::sleep(pause).await;
                 }
             }
             count

@@ -1,5 +1,7 @@
 //! Members connect to each other: one connection for each pair, which stays.
 
+use splitmix64::sized;
+
 use crate::support::cluster::{Cluster, Kind, Member, wait_until_member_serves};
 use crate::support::{block_on, count_from_env, print_note};
 
@@ -12,7 +14,7 @@ fn count(cluster: &Cluster, words: &str) -> usize {
 #[test]
 fn members_that_start_at_once_settle_on_one_connection_a_pair() {
     block_on(async {
-        let rounds = count_from_env("RAFT_KV_STARTS", 5);
+        let rounds = count_from_env("RAFT_KV_STARTS", sized(2, 5));
         let mut most = 0;
         for _ in 0..rounds {
             let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;

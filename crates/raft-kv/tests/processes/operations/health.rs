@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use raft_kv_client::Client;
 use rustix::fs::OFlags;
 use serde_json::Value;
+use splitmix64::sized;
 
 use crate::support::cluster::{Cluster, Kind, Member};
 use crate::support::files::freeze;
@@ -152,7 +153,8 @@ fn leadership_returns_to_the_highest_priority_without_a_failed_write() {
             member.start();
         }
         cluster.wait_until_serving().await;
-        let writers = Writers::start(cluster.endpoints());
+        let pause = sized(Some(std::time::Duration::from_millis(100)), None);
+        let writers = Writers::with_pause(cluster.endpoints(), pause);
         until("m3 leads", async || cluster.leader().await == 2).await;
         assert!(cluster.members[2].terminate().success());
         until("m2 leads", async || cluster.leader().await == 1).await;

@@ -9,6 +9,7 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request::{RequestDeleteRange, RequestRange};
 use proto::etcdserverpb::response_op::Response::{ResponseDeleteRange, ResponseRange};
 use proto::v3lockpb::LockRequest;
+use splitmix64::sized;
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -57,7 +58,7 @@ where
 fn large_delete_transaction_and_revocation_each_make_one_revision() {
     const KEYS: usize = 110_000;
     run_alone(async {
-        let (cluster, connection) = start(3, 1024).await;
+        let (cluster, connection) = start(sized(1, 3), 1024).await;
         load(&connection, KEYS, 8, 1).await;
         let mut watch = Watch::open(&connection).await.unwrap();
         let revoke = pb::LeaseRevokeRequest { id: 1 };
@@ -120,10 +121,10 @@ fn bursts_of_small_puts_of_long_reads_and_of_lock_calls_are_served() {
             let connection = connection.clone();
             async move { put(&connection, &format!("key{:07}", n % KEYS), 2000).await }
         };
-        assert_eq!(burst(30_000, put).await, [""; 0]);
+        assert_eq!(burst(sized(7500, 30_000), put).await, [""; 0]);
         let list = |_| {
             let (connection, range) = (connection.clone(), all_keys());
-            let range = pb::RangeRequest { limit: 5, revision: 20_000, ..range };
+            let range = pb::RangeRequest { limit: 5, revision: sized(5000, 20_000), ..range };
             async move {
                 let (requests, sent) = unbounded_channel();
                 requests.send(range.encode_to_vec().into()).unwrap();
@@ -133,7 +134,7 @@ fn bursts_of_small_puts_of_long_reads_and_of_lock_calls_are_served() {
                 Ok(())
             }
         };
-        assert_eq!(burst(2000, list).await, [""; 0]);
+        assert_eq!(burst(sized(500, 2000), list).await, [""; 0]);
         let mut waiters = JoinSet::new();
         for _ in 0..KEYS {
             let (connection, lock) =
@@ -154,7 +155,7 @@ fn bursts_of_small_puts_of_long_reads_and_of_lock_calls_are_served() {
 #[test]
 fn watch_streams_beyond_the_limit_are_refused_and_never_block_their_connection() {
     run_alone(async {
-        let (cluster, connection) = start(1, 640).await;
+        let (cluster, connection) = start(1, sized(128, 640)).await;
         let mut streams = Vec::new();
         let refusal = loop {
             match Watch::open(&connection).await {
@@ -162,9 +163,9 @@ fn watch_streams_beyond_the_limit_are_refused_and_never_block_their_connection()
                 Err(refusal) => break refusal,
             }
         };
-        assert_eq!((streams.len() / 100, refusal.message()), (96, TOO_MANY));
+        assert_eq!((streams.len() / 100, refusal.message()), (sized(19, 96), TOO_MANY));
         put(&connection, "key", 1).await.unwrap();
-        assert_eq!(streams[9500].next().await.events.len(), 1);
+        assert_eq!(streams[sized::<usize>(1800, 9500)].next().await.events.len(), 1);
         assert_memory_below(&cluster, 128);
     });
 }

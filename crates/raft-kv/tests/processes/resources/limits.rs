@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 use proto::etcdserverpb as pb;
+use splitmix64::sized;
 
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
 use crate::support::http2::{Client, with};
@@ -143,13 +144,14 @@ fn contains(answer: &[u8], text: &str) -> bool {
 
 #[test]
 fn idle_connections_leave_the_member_its_own_files() {
-    const SEGMENT_BYTES: usize = 64 << 20;
     const VALUE_BYTES: usize = 1_400_000;
+    let segment_mib: usize = sized(16, 64);
     raise_open_file_limit();
     run_alone(async {
         let mut cluster = Cluster::new(Kind::RaftKv, 3, &[]);
         for member in &mut cluster.members {
-            member.wrapper = with_open_files(40, 300);
+            member.wrapper = vec!["env".to_owned(), format!("RAFT_KV_LOG_MIB={segment_mib}")];
+            member.wrapper.extend(with_open_files(40, 300));
             member.start();
         }
         cluster.wait_until_serving().await;
@@ -165,7 +167,7 @@ fn idle_connections_leave_the_member_its_own_files() {
             }
         }
         // Segments are rolled meanwhile.
-        for _ in 0..2 * SEGMENT_BYTES / VALUE_BYTES {
+        for _ in 0..2 * (segment_mib << 20) / VALUE_BYTES {
             connection.put(put_request("key", vec![b'v'; VALUE_BYTES])).await.unwrap();
         }
         let member = &cluster.members[leader];
@@ -358,16 +360,16 @@ fn a_write_keeps_its_turn_when_its_client_waits_no_longer() {
 
 #[test]
 fn a_long_read_keeps_nobody_waiting() {
-    const KEYS: usize = 20_000;
     const IN_ONE_TXN: usize = 100;
     const READS: usize = 4;
+    let keys: usize = sized(5000, 20_000);
     run_alone(async {
         let cluster = Cluster::start(Kind::RaftKv, 1, &["--network-threads=1"]).await;
         let member = &cluster.members[0];
         let connection = Connection::new(&member.endpoint(), Duration::from_secs(60));
-        for first in (0..KEYS).step_by(IN_ONE_TXN) {
+        for first in (0..keys).step_by(IN_ONE_TXN) {
             let puts = (first..first + IN_ONE_TXN).map(|n| {
-                let request = put_request(format!("key-{n:06}"), format!("{:06}", n * 7919 % KEYS));
+                let request = put_request(format!("key-{n:06}"), format!("{:06}", n * 7919 % keys));
                 let request = Some(pb::request_op::Request::RequestPut(request));
                 pb::RequestOp { request }
             });

@@ -10,7 +10,7 @@ use rustls::client::ResolvesClientCert;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::sign::CertifiedKey;
-use splitmix64::SplitMix64;
+use splitmix64::{SplitMix64, sized};
 
 use super::openssl;
 use crate::support::block_on;
@@ -120,8 +120,9 @@ fn etcd_agrees_with_the_table_and_with_a_member_on_random_combinations() {
                 return case;
             }
         };
+        let count: usize = sized(120, 600);
         let mut lists = vec![vec![]];
-        lists.extend((0..600).map(|number| (0..2 + number % 4).map(|_| draw()).collect()));
+        lists.extend((0..count).map(|number| (0..2 + number % 4).map(|_| draw()).collect()));
         let chains = build(&lists);
         let (ours, theirs) =
             (verdicts(Kind::RaftKv, &chains).await, verdicts(Kind::Etcd, &chains).await);
@@ -130,7 +131,7 @@ fn etcd_agrees_with_the_table_and_with_a_member_on_random_combinations() {
         let wrong: Vec<_> =
             (0..lists.len()).filter(|n| ours[*n] != theirs[*n]).map(describe).collect();
         assert!(wrong.is_empty(), "cases, and etcd's verdict: {wrong:#?}");
-        assert!((150..450).contains(&ours.iter().filter(|it| **it).count()));
+        assert!((count / 4..count * 3 / 4).contains(&ours.iter().filter(|it| **it).count()));
     });
 }
 

@@ -252,7 +252,7 @@ impl Cluster {
     /// Starts three members that cut their logs after a few MiB, or after `RAFT_KV_LOG_MIB`.
     pub async fn with_short_logs() -> Cluster {
         let mut cluster = Cluster::new(Kind::RaftKv, 3, &[]);
-        let size = format!("RAFT_KV_LOG_MIB={}", splitmix64::count_from_env("RAFT_KV_LOG_MIB", 8));
+        let size = format!("RAFT_KV_LOG_MIB={}", short_log_mib());
         for member in &mut cluster.members {
             member.wrapper = vec!["env".to_owned(), size.clone()];
             member.start();
@@ -349,6 +349,11 @@ pub async fn wait_until_member_serves(member: &mut Member) {
         serves
     })
     .await;
+}
+
+/// Returns the MiB of entries between two checkpoints in [`Cluster::with_short_logs`].
+pub fn short_log_mib() -> u64 {
+    splitmix64::count_from_env("RAFT_KV_LOG_MIB", 8)
 }
 
 fn tail(log: &str) -> String {

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use proto::etcdserverpb as pb;
 use raft_kv_client::{Client, Options};
-use splitmix64::SplitMix64;
+use splitmix64::{SplitMix64, sized};
 use tokio::task::JoinSet;
 
 use super::cluster::{Cluster, Member, START_LIMIT};
 use super::kv::Connection;
 use super::store::{puts, until};
 
-/// Clients that put without a pause, on a thread of their own. Each prefers another member.
+/// Clients that put continuously, on a thread of their own. Each prefers another member.
 pub struct Writers {
     puts: Arc<AtomicUsize>,
     is_over: Arc<AtomicBool>,
@@ -23,6 +23,11 @@ pub struct Writers {
 
 impl Writers {
     pub fn start(endpoints: Vec<String>) -> Writers {
+        Writers::with_pause(endpoints, None)
+    }
+
+    /// Starts clients that each wait for `pause` after every put.
+    pub fn with_pause(endpoints: Vec<String>, pause: Option<Duration>) -> Writers {
         let (puts, is_over) = (Arc::<AtomicUsize>::default(), Arc::<AtomicBool>::default());
         let (counted, told) = (Arc::clone(&puts), Arc::downgrade(&is_over));
         let writer = move |number: usize| {
@@ -37,6 +42,9 @@ impl Writers {
                     let result = client.put(format!("key{number}"), "value").await;
                     puts.fetch_add(1, Ordering::Relaxed);
                     errors.extend(result.err().map(|error| error.to_string()));
+                    if let Some(pause) = pause {
+                        tokio::time::sleep(pause).await;
+                    }
                 }
                 errors
             }
@@ -48,8 +56,8 @@ impl Writers {
     }
 
     pub async fn progress(&self) {
-        let before = self.puts.load(Ordering::Relaxed);
-        until("puts continue", async || self.puts.load(Ordering::Relaxed) > before + 500).await;
+        let goal = self.puts.load(Ordering::Relaxed) + sized::<usize>(100, 500);
+        until("puts continue", async || self.puts.load(Ordering::Relaxed) > goal).await;
     }
 
     pub fn assert_no_errors(self) {

@@ -12,7 +12,8 @@
 //! committed, logs match, all apply the same, a quorum has on disk what is committed, reads see
 //! what was applied). What breaks a rule is told as the shortest sequence of inputs.
 //!
-//! The largest searches only run when asked for: `-- --ignored`.
+//! The largest searches only run when asked for: `-- --ignored`. Some others have wider bounds
+//! with `RAFT_KV_FULL_SIZE=1`.
 //!
 //! # Why so few states are enough
 //!
@@ -62,6 +63,7 @@ mod search;
 
 use bounds::{Bounds, Members};
 use search::{Order, Search};
+use splitmix64::sized;
 use std::time::Instant;
 
 /// Everybody campaigns against everybody: votes are split, lost, doubled and late, and members
@@ -75,12 +77,14 @@ fn elections_between_all_with_slow_disks_and_a_crash() {
 /// Remains of one term meet the one after the next.
 #[test]
 fn elections_in_three_terms_with_slow_disks() {
-    search(Bounds { writes_max: 2, ..Bounds::elections(&[&[1, 2], &[1, 2], &[1, 2]]) });
+    let terms = sized::<&[&[u64]]>(&[&[1], &[2], &[1]], &[&[1, 2], &[1, 2], &[1, 2]]);
+    search(Bounds { writes_max: sized(1, 2), ..Bounds::elections(terms) });
 }
 
 #[test]
 fn elections_with_pre_vote_and_check_quorum() {
-    search(Bounds { pre_vote: true, heartbeats: true, ..Bounds::elections(&[&[1, 2], &[1, 2]]) });
+    let terms = sized::<&[&[u64]]>(&[&[1], &[2]], &[&[1, 2], &[1, 2]]);
+    search(Bounds { pre_vote: true, heartbeats: true, ..Bounds::elections(terms) });
 }
 
 #[test]
@@ -126,7 +130,7 @@ fn a_change_of_leaders_with_two_commands() {
 #[test]
 fn a_change_of_leaders_with_broken_connections() {
     let single_entries = Bounds { single_entries: true, ..Bounds::elections(&[&[1], &[2]]) };
-    search(Bounds { proposals: 1, disconnects: 1, ..single_entries });
+    search(Bounds { proposals: sized(0, 1), disconnects: 1, ..single_entries });
 }
 
 /// Logs begin anywhere up to the commit index.
@@ -243,7 +247,8 @@ fn members_replaced_with_slow_disks() {
 
 #[test]
 fn members_replaced_with_a_crash() {
-    let replacement = Bounds { first: (&[1, 2], &[3]), ..Bounds::elections(&[&[1], &[1, 2, 3]]) };
+    let terms = sized::<&[&[u64]]>(&[&[1], &[3]], &[&[1], &[1, 2, 3]]);
+    let replacement = Bounds { first: (&[1, 2], &[3]), ..Bounds::elections(terms) };
     search(Bounds { changes: &[(&[2, 3], &[])], crashes: 1, ..replacement });
 }
 
