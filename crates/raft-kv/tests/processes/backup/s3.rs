@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use md5::{Digest as _, Md5};
 use serde_json::json;
+use splitmix64::sized;
 
 use crate::support::archive::{Archive, status, until_archived};
 use crate::support::block_on;
@@ -135,7 +136,9 @@ fn delete_error_for_unknown_key_does_not_end_the_member() {
 #[test]
 fn huge_responses_fail_only_the_backup() {
     block_on(async {
-        let row = listed_object(&"k".repeat(1000), 0);
+        // An unoptimised build parses long tags much sooner than long keys.
+        let (key, tag) = ("k".repeat(sized(10, 1000)), "t".repeat(sized(1000, 1)));
+        let row = listed_object(&key, 0).replace("<Size>", &format!("<ETag>{tag}</ETag><Size>"));
         let endless_pages = listing(&row.repeat(1000), "more");
         let many_tags = listing(&(row + &"<a/>".repeat(2_000_000)), "");
         for (response, error) in [
