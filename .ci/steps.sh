@@ -102,3 +102,9 @@ install_node() {
 process_tests() {
     cargo test --workspace --test processes -- "$@"
 }
+
+# Runs the ignored process tests that have no nightly part of their own.
+tests_with_tools() {
+    process_tests --ignored --skip capacity:: --skip clients:: --skip upgrade:: --skip old_etcd \
+        --skip backup::stores:: --skip drills:: --skip large_store::
+}
