@@ -58,9 +58,11 @@ Names for --only:
   following  follow-etcd, follow-large, follow-standby; they run only when they are named
   others     limits, keys, values, failover, overwrites, restart, restart-1m, restart-10m;
              large-store, which runs only when it is named
-  headline   limits, put-1, put-16, put-64, put-256, get-256, put-64-16k, failover, restart-1m,
-             restart-10m, watch-prefix, kubernetes, member-join, one-client, memory,
+  headline   limits, put-1, put-16, put-64, put-256, get-256, failover, kubernetes, one-client,
              cloud-regions-3, cloud-silent-leader
+  further    get-1, range-64, txn-64, put-64-2k, put-64-16k, restart-1m, restart-10m,
+             watch-one-key, watch-prefix, lease-renewals, member-join, member-restart,
+             steady-200, steady-2000, memory
   manual     headline, and all other generated figures of the manual; needs root")]
 pub struct Compare {
     #[command(flatten)]

@@ -18,7 +18,7 @@ mod watches;
 
 use std::path::Path;
 
-use self::Group::{Cloud, Costs, Headline, Usual};
+use self::Group::{Cloud, Costs, Further, Usual};
 use self::costs::{backups, gateway, sharing, users};
 use self::failover::Failure;
 use crate::cluster::{Delays, Layout, Testbed, Transport};
@@ -63,16 +63,16 @@ pub fn all(settings: &Settings) -> Vec<Scenario> {
             .run(move |site| cloud::measure(site, delays))
     };
     let others = [
-        row("failover", &[Usual, Headline], format!("Failover, {failover_rounds} kills"))
+        row("failover", &[Usual], format!("Failover, {failover_rounds} kills"))
             .required()
             .run(move |site| failover::measure(site, failover_rounds, Failure::Killed)),
         restart("restart", &[Usual], settings.restart_keys, systems),
-        restart("restart-1m", &[Headline], settings.large_restart_keys, systems),
-        restart("restart-10m", &[Headline], 10 * settings.large_restart_keys, RAFT_KV),
+        restart("restart-1m", &[Further], settings.large_restart_keys, systems),
+        restart("restart-10m", &[Further], 10 * settings.large_restart_keys, RAFT_KV),
         row("overwrites", &[Usual], format!("Overwriting {} keys", number(overwriting.keys)))
             .of(systems)
             .run(move |site| overwrites::measure(site, &overwriting)),
-        row("watch-one-key", &[Usual], format!("{watchers} watchers of one key"))
+        row("watch-one-key", &[Usual, Further], format!("{watchers} watchers of one key"))
             .run(|site| block_on(watches::one_key(site))),
         row("watch-own-keys", &[Usual], watches::own_keys_title(&sizes))
             .run(|site| block_on(watches::own_keys(site))),
@@ -86,28 +86,28 @@ pub fn all(settings: &Settings) -> Vec<Scenario> {
         .run(|site| block_on(watches::late(site))),
         row("watch-stalled", &[Usual], watches::stalled_title(&sizes))
             .run(|site| block_on(watches::stalled(site))),
-        row("watch-prefix", &[Usual, Headline], "Puts of 2 KiB with five prefix watchers")
+        row("watch-prefix", &[Usual, Further], "Puts of 2 KiB with five prefix watchers")
             .run(|site| block_on(watches::prefix(site))),
-        row("kubernetes", &[Usual, Headline], "Kubernetes-shaped load over mutual TLS")
+        row("kubernetes", &[Usual], "Kubernetes-shaped load over mutual TLS")
             .transport(Transport::MutualTls)
             .run(|site| block_on(kubernetes::measure(site))),
-        row("lease-renewals", &[Usual], "Renewing 1,024 leases on 64 streams")
+        row("lease-renewals", &[Usual, Further], "Renewing 1,024 leases on 64 streams")
             .run(|site| block_on(leases::renewals(site))),
         row("lease-expiry", &[Usual], format!("{} leases expiring together", number(sizes.leases)))
             .run(|site| block_on(leases::expiry(site))),
         row("lease-revoke", &[Usual], leases::revoke_title(&sizes))
             .run(|site| block_on(leases::revoke(site))),
-        row("member-join", &[Usual, Headline], members::join_title(&sizes)).run(members::join),
+        row("member-join", &[Usual, Further], members::join_title(&sizes)).run(members::join),
         row("member-replace", &[Usual], "Replacing each member in turn").run(members::replace),
-        row("member-restart", &[Usual], "Rolling restart").run(members::restart),
-        row("one-client", &[Usual, Headline], one_client::title(&sizes))
+        row("member-restart", &[Usual, Further], "Rolling restart").run(members::restart),
+        row("one-client", &[Usual], one_client::title(&sizes))
             .run(|site| block_on(one_client::measure(site))),
-        row("steady-200", &[Usual], "Puts of 2 KiB at a steady 200/s")
+        row("steady-200", &[Usual, Further], "Puts of 2 KiB at a steady 200/s")
             .run(|site| steady_rate::measure(site, 200)),
-        row("steady-2000", &[Usual], "Puts of 2 KiB at a steady 2,000/s")
+        row("steady-2000", &[Usual, Further], "Puts of 2 KiB at a steady 2,000/s")
             .run(|site| steady_rate::measure(site, 2000)),
         // etcd's resident memory is mostly its mapped file, which the kernel may evict.
-        row("memory", &[Usual, Headline], memory::title(&sizes))
+        row("memory", &[Usual, Further], memory::title(&sizes))
             .of(RAFT_KV)
             .run(|site| block_on(memory::measure(site))),
         row("cost-users", &[Costs], format!("Mutual TLS with one or {tenants} users"))
@@ -146,14 +146,10 @@ pub fn all(settings: &Settings) -> Vec<Scenario> {
             .run(following::standby),
         cloud("cloud-zones-3", &[Cloud], 3, cloud::ZONES),
         cloud("cloud-zones-5", &[Cloud], 5, cloud::ZONES),
-        cloud("cloud-regions-3", &[Cloud, Headline], 3, cloud::REGIONS),
+        cloud("cloud-regions-3", &[Cloud], 3, cloud::REGIONS),
         cloud("cloud-regions-5", &[Cloud], 5, cloud::REGIONS),
-        row(
-            "cloud-silent-leader",
-            &[Cloud, Headline],
-            format!("Paused leader, {failover_rounds} pauses"),
-        )
-        .run(move |site| failover::measure(site, failover_rounds, Failure::Paused)),
+        row("cloud-silent-leader", &[Cloud], format!("Paused leader, {failover_rounds} pauses"))
+            .run(move |site| failover::measure(site, failover_rounds, Failure::Paused)),
     ];
     values.chain(others).chain(keys).collect()
 }
@@ -169,7 +165,7 @@ pub fn own_sections() -> Vec<&'static str> {
 pub enum Group {
     /// Selected by a run without `--only`.
     Usual,
-    Headline,
+    Further,
     Costs,
     Cloud,
 }

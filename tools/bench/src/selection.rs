@@ -8,26 +8,32 @@ use crate::settings::Settings;
 
 /// The names that select a group of scenarios.
 const GROUPS: [(&str, Group); 3] =
-    [("headline", Group::Headline), ("costs", Group::Costs), ("cloud", Group::Cloud)];
+    [("further", Group::Further), ("costs", Group::Costs), ("cloud", Group::Cloud)];
 
-/// The measurements that `headline` selects besides scenarios.
-const HEADLINE: [&str; 7] =
-    ["limits", "put-1", "put-16", "put-64", "put-256", "get-256", "put-64-16k"];
+/// The names that `headline` stands for: the figures of docs/performance.md and the README.
+pub const HEADLINE: [&str; 11] = [
+    "limits",
+    "put-1",
+    "put-16",
+    "put-64",
+    "put-256",
+    "get-256",
+    "failover",
+    "kubernetes",
+    "one-client",
+    "cloud-regions-3",
+    "cloud-silent-leader",
+];
+
+/// The rows that `further` selects besides scenarios.
+const FURTHER: [&str; 5] = ["get-1", "range-64", "txn-64", "put-64-2k", "put-64-16k"];
 
 /// The names that `manual` stands for: all generated figures of the manual.
-const MANUAL: [&str; 16] = [
+const MANUAL: [&str; 8] = [
     "headline",
+    "further",
     "costs",
     "cloud",
-    "get-1",
-    "range-64",
-    "txn-64",
-    "put-64-2k",
-    "watch-one-key",
-    "lease-renewals",
-    "member-restart",
-    "steady-200",
-    "steady-2000",
     "large-store",
     "follow-etcd",
     "follow-large",
@@ -59,7 +65,10 @@ impl Selection {
             names.push("limits");
             groups.push(Group::Usual);
         }
-        if groups.contains(&Group::Headline) {
+        if names.contains(&"further") {
+            names.extend(FURTHER);
+        }
+        if names.contains(&"headline") {
             names.extend(HEADLINE);
         }
         let usual = if settings.full { Row::all() } else { Row::few() };
@@ -80,7 +89,7 @@ impl Selection {
 }
 
 fn is_known(name: &str, scenarios: &[Scenario]) -> bool {
-    matches!(name, "limits" | "manual")
+    matches!(name, "limits" | "headline" | "manual")
         || GROUPS.iter().any(|(group, _)| *group == name)
         || LoadKind::ALL.iter().any(|kind| kind.name() == name)
         || Row::all().iter().any(|row| row.name() == name)
@@ -122,11 +131,17 @@ mod tests {
     #[test]
     fn manual_selects_the_headline_and_every_section() {
         let all = scenarios::all(&QUICK);
-        assert!(HEADLINE.into_iter().chain(MANUAL).all(|name| is_known(name, &all)));
+        assert!(HEADLINE.into_iter().chain(FURTHER).chain(MANUAL).all(|name| is_known(name, &all)));
         let found = scenario_names(&["manual"]);
         for name in [scenario_names(&["headline"]), scenarios::own_sections()].concat() {
             assert!(found.contains(&name), "{name}");
         }
+    }
+
+    #[test]
+    fn further_selects_no_headline_measurement() {
+        let mut names = scenario_names(&["further"]).into_iter().chain(FURTHER);
+        assert_eq!(names.find(|name| HEADLINE.contains(name)), None);
     }
 
     #[test]

@@ -7,12 +7,15 @@ use super::{caption, plots};
 use crate::error::{Context, Error, Result};
 use crate::findings::Findings;
 use crate::programs::root;
+use crate::selection::HEADLINE;
 
 const PERFORMANCE: &str = "docs/performance.md";
 const BENCHMARKS: &str = "docs/reference/benchmarks.md";
+/// The section of the measurements that are outside the headline and have no section of their own.
+const FURTHER: &str = "further";
 
-/// Writes each scenario of `sections` into its own section. If the run has other figures, writes
-/// their summary, and the headline figures if it has them all.
+/// Writes each scenario of `sections` into its own section, the headline measurements into the main
+/// results, and all others into [`FURTHER`]. A section without new figures stays as it is.
 pub fn write(mut findings: Findings, sections: &[&str]) -> Result {
     let headline = markdown::headline(&findings);
     for &section in sections {
@@ -20,6 +23,11 @@ pub fn write(mut findings: Findings, sections: &[&str]) -> Result {
         own.scenarios = findings.scenarios.extract_if(.., |it| it.name == section).collect();
         write_pages(&own, Some(section))?;
     }
+    let mut further = Findings::new(findings.full, findings.machine.clone());
+    let is_further = |name: &str| !HEADLINE.contains(&name);
+    further.rows = findings.rows.extract_if(.., |(row, _)| is_further(&row.name())).collect();
+    further.scenarios = findings.scenarios.extract_if(.., |it| is_further(it.name)).collect();
+    write_pages(&further, Some(FURTHER))?;
     if !markdown::has_figures(&findings) {
         return Ok(());
     }
@@ -102,7 +110,7 @@ mod tests {
     #[test]
     fn documents_have_their_marks() {
         let mut marked = vec![(PERFORMANCE, None), (BENCHMARKS, None), ("README.md", None)];
-        marked.push((PERFORMANCE, Some("cloud-regions-3")));
+        marked.extend([(PERFORMANCE, Some("cloud-regions-3")), (BENCHMARKS, Some(FURTHER))]);
         for name in crate::scenarios::own_sections() {
             let path = if name == "cloud-silent-leader" { PERFORMANCE } else { BENCHMARKS };
             marked.push((path, Some(name)));

@@ -79,9 +79,10 @@ pub fn render_page(
     }
     let mut text = caption::render(findings, command);
     if extent == Extent::Section {
-        return Some(text + "\n" + &figures(lines.iter()));
+        text = text + "\n" + &figures(lines.iter());
+    } else {
+        text += &by_standing(&lines);
     }
-    text += &by_standing(&lines);
     if page == Page::Reference {
         text = text + &distance::render(findings) + &problems(findings);
     }

@@ -195,8 +195,9 @@ fn cloud_delays_reach_both_systems() {
 #[test]
 #[ignore = "builds etcd with Go, and measures for four minutes"]
 fn headline_measures_each_round_and_no_kubernetes_request_fails() {
-    let found = compare(&["--smoke", "--rounds", "2", "--only", "headline"]);
-    assert_eq!(found["rows"].as_array().unwrap().len(), 2 * 6);
+    let found =
+        compare(&["--smoke", "--rounds", "2", "--only", "headline", "memory", "restart-1m"]);
+    assert_eq!(found["rows"].as_array().unwrap().len(), 2 * 5);
     let named = |name: &str| -> Vec<_> {
         found["scenarios"].as_array().unwrap().iter().filter(|one| one["name"] == name).collect()
     };
