@@ -3,10 +3,10 @@
 //! Whoever receives hundreds of thousands of events a second on the machine that also runs the servers must spend far
 //! less on each than they do.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use prost::Message;
 use raft_kv_client::Options;
 use raft_kv_client::transport::{Endpoint, Stream};
@@ -19,6 +19,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Bytes before the payload of a frame: length, kind, flags, call.
 const HEAD_BYTES: usize = 9;
+/// The longest payload that every server accepts.
+const FRAME_BYTES_MAX: usize = 16 << 10;
 /// Bytes before a message: whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;
 /// The largest flow-control window of HTTP/2, and the one that a connection begins with.
@@ -48,8 +50,8 @@ pub type CallId = u32;
 
 /// A connection with any number of calls.
 ///
-/// It keeps to the server's flow control only if its user does: at most 40 KiB of requests may be in flight.
-/// A call can receive 2 GiB.
+/// It obeys the server's flow control of the connection, but not that of a call: at most 40 KiB of
+/// a call's requests may be in flight.
 pub struct Connection {
     socket: Stream,
     authority: String,
@@ -57,6 +59,10 @@ pub struct Connection {
     next_call: CallId,
     /// Frames that wait for the next exchange.
     outgoing: BytesMut,
+    /// Messages that wait for `send_window`, each with the flags of its last frame.
+    queued: VecDeque<(CallId, u8, Bytes)>,
+    /// Bytes of messages that the server accepts now.
+    send_window: usize,
     incoming: BytesMut,
     calls: HashMap<CallId, Call>,
     /// Bytes that were received since the last update of the window.
@@ -70,6 +76,8 @@ struct Call {
     /// Whether the server may end it only after a message.
     is_unary: bool,
     was_answered: bool,
+    /// Bytes that were received since the last update of the call's window.
+    received: u32,
     /// The beginning of a message.
     partial: Vec<u8>,
 }
@@ -88,6 +96,8 @@ impl Connection {
             authority: endpoint.to_owned(),
             next_call: 1,
             outgoing: BytesMut::from(PREFACE),
+            queued: VecDeque::new(),
+            send_window: WINDOW_BYTES_INITIAL as usize,
             incoming: BytesMut::new(),
             calls: HashMap::new(),
             received: 0,
@@ -178,7 +188,22 @@ impl Connection {
         framed.push(0);
         framed.extend((len as u32).to_be_bytes());
         message.encode(&mut framed).expect("a vector grows");
-        self.frame(DATA, flags, call, &framed);
+        self.queued.push_back((call, flags, framed.into()));
+        self.frame_queued();
+    }
+
+    /// Turns queued messages into frames, as far as the window allows.
+    fn frame_queued(&mut self) {
+        while self.send_window > 0
+            && let Some((call, flags, mut rest)) = self.queued.pop_front()
+        {
+            let part = rest.split_to(rest.len().min(self.send_window).min(FRAME_BYTES_MAX));
+            self.send_window -= part.len();
+            self.frame(DATA, if rest.is_empty() { flags } else { 0 }, call, &part);
+            if !rest.is_empty() {
+                self.queued.push_front((call, flags, rest));
+            }
+        }
     }
 
     fn frame(&mut self, kind: u8, flags: u8, call: CallId, payload: &[u8]) {
@@ -236,7 +261,16 @@ impl Connection {
                 self.received += payload.len() as u32;
                 if let Some(found) = self.calls.get_mut(&call) {
                     found.take_data(payload, |message| take(call, message));
+                    found.received += payload.len() as u32;
+                    if found.received >= WINDOW_UPDATE_BYTES {
+                        let received = std::mem::take(&mut found.received);
+                        self.frame(WINDOW_UPDATE, 0, call, &received.to_be_bytes());
+                    }
                 }
+            }
+            WINDOW_UPDATE if call == 0 => {
+                self.send_window += payload.try_into().map_or(0, u32::from_be_bytes) as usize;
+                self.frame_queued();
             }
             SETTINGS | PING if flags & ACK == 0 => {
                 let answer = if kind == PING { payload } else { &[] };
@@ -310,11 +344,24 @@ mod tests {
     use super::*;
     use proto::etcdserverpb::PutRequest;
 
-    #[test]
-    fn refused_call_is_reported_and_connection_stays_usable() {
+    fn start_server() -> String {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoint = listener.local_addr().unwrap().to_string();
         std::thread::spawn(move || server::null_server::serve(listener));
+        endpoint
+    }
+
+    #[test]
+    fn requests_beyond_frame_size_and_window_are_sent() {
+        let put = PutRequest { value: vec![0; 20_000].into(), ..PutRequest::default() };
+        let calls =
+            async { Connection::open(&start_server()).await?.ask("KV/Put", vec![put; 8], 8).await };
+        crate::site::block_on(calls).unwrap();
+    }
+
+    #[test]
+    fn refused_call_is_reported_and_connection_stays_usable() {
+        let endpoint = start_server();
         let calls = async {
             let (mut connection, put) = (Connection::open(&endpoint).await?, PutRequest::default());
             // The empty server has no deletes.
