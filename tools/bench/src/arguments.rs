@@ -47,7 +47,7 @@ pub enum Command {
 
 Names for --only:
   rows       put, get, sget, range, count, txn, mixed, each also with its clients (put-64);
-             put-64-2k, put-64-16k
+             put-64-2k, put-64-4k, put-64-16k
   scenarios  kubernetes, one-client, memory, watch-prefix, watch-one-key, watch-own-keys,
              watch-idle, watch-late, watch-stalled, lease-renewals, lease-expiry, lease-revoke,
              member-join, member-replace, member-restart, steady-200, steady-2000
@@ -57,7 +57,7 @@ Names for --only:
              cloud-silent-leader; they run only when they are named
   following  follow-etcd, follow-large, follow-standby; they run only when they are named
   others     limits, keys, values, failover, overwrites, restart, restart-1m, restart-10m;
-             large-store, which runs only when it is named
+             large-store, pods and pods-alone, which run only when they are named
   headline   limits, put-1, put-16, put-64, put-256, get-256, failover, kubernetes, one-client,
              cloud-regions-3, cloud-silent-leader
   further    get-1, range-64, txn-64, put-64-2k, put-64-16k, restart-1m, restart-10m,
@@ -82,7 +82,7 @@ pub struct Compare {
     /// Puts a second beside which `overwrites` measures latency; fewer for a machine that 1,500 keep busy
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub rate: Option<u32>,
-    /// Leave etcd out of restarts, `overwrites` and `large-store`, where it takes long to fill
+    /// Leave etcd out of restarts, `overwrites` and the large stores, where it takes long to fill
     #[arg(long)]
     pub without_etcd: bool,
     /// Directory for the results [default: target/compare]
@@ -133,6 +133,9 @@ pub struct Setup {
     /// Number of keys of `restart`, `overwrites` and `large-store` (where 262144 keys are 1 GiB)
     #[arg(long, value_name = "N")]
     pub keys: Option<u64>,
+    /// Size of the store of `pods` and `pods-alone` in GB, half of which is history [default: 5]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1000))]
+    pub gigabytes: Option<u64>,
     /// Directory for the members' data, on a disk; it is emptied at the end [default: below target]
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,

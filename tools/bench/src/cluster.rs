@@ -146,7 +146,15 @@ impl Cluster {
 
     /// Returns the bytes of the largest folder of a member.
     pub fn directory_bytes(&self) -> u64 {
-        self.folders().iter().map(|folder| allocated_bytes(folder)).max().unwrap_or_default()
+        self.folders().iter().map(|folder| allocated_bytes(folder, "")).max().unwrap_or_default()
+    }
+
+    /// Returns the bytes of the first member's data files, or of etcd's database.
+    pub fn data_file_bytes(&self) -> u64 {
+        allocated_bytes(
+            &self.folders()[0],
+            if self.system == System::Etcd { "db" } else { ".data" },
+        )
     }
 
     /// Returns a figure of the memory of member `n`, which `parse` finds in the status of its process.
@@ -291,10 +299,11 @@ impl Drop for Cluster {
     }
 }
 
-/// Returns the bytes that the files of a folder take on the disk.
-fn allocated_bytes(folder: &Path) -> u64 {
+/// Returns the bytes that the files of a folder take on the disk, if their names end in `suffix`.
+fn allocated_bytes(folder: &Path, suffix: &str) -> u64 {
     let of_entry = |entry: std::fs::DirEntry| match entry.metadata() {
-        Ok(found) if found.is_dir() => allocated_bytes(&entry.path()),
+        Ok(found) if found.is_dir() => allocated_bytes(&entry.path(), suffix),
+        _ if !entry.file_name().to_string_lossy().ends_with(suffix) => 0,
         // A file may have gone meanwhile.
         found => found.map_or(0, |found| found.blocks() * 512),
     };

@@ -13,10 +13,12 @@ use crate::cluster::command;
 use crate::error::{Context, Error, Result};
 use crate::findings::LoadReport;
 use crate::interrupt;
-use crate::load::Load;
+use crate::load::{Load, LoadKind};
 
 /// How much longer than its planned time a run may take.
 const RUN_SLACK: Duration = Duration::from_secs(30);
+/// Raft-KV compresses values from this length on, so repeating one would favour it.
+const LONG_VALUE_BYTES: u32 = 512;
 const NAME: &str = "the load generator";
 
 /// The condition that ends a run.
@@ -64,6 +66,9 @@ pub fn start_with(
         "--write-out=json".to_owned(),
     ]);
     words.extend(load.rate.map(|rate| format!("--rate={rate}")));
+    if load.kind == LoadKind::Put && load.value_bytes >= LONG_VALUE_BYTES {
+        words.push("--random-values".to_owned());
+    }
     let limit = match end {
         End::After(time) => {
             let millis = time.as_millis();

@@ -20,6 +20,7 @@ mod load;
 mod machine;
 mod measure;
 mod number_format;
+mod pod;
 mod proc;
 mod programs;
 mod regression;

@@ -8,8 +8,8 @@ const CLIENTS: [u32; 5] = [1, 16, 64, 256, 1000];
 /// A fixed rate that both systems can sustain, and the most requests in flight meanwhile.
 const RATE: u32 = 2000;
 const RATE_CLIENTS: u32 = 256;
-/// Sizes of the values of `put-64-2k` and `put-64-16k`, in KiB.
-const LARGE_VALUE_KIB: [u32; 2] = [2, 16];
+/// Sizes of the values of `put-64-2k`, `put-64-4k` and `put-64-16k`, in KiB.
+const LARGE_VALUE_KIB: [u32; 3] = [2, 4, 16];
 
 /// The members that connections go to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,6 +133,6 @@ mod tests {
     fn a_quick_run_has_every_load() {
         let few = Row::few();
         assert!(LoadKind::ALL.iter().all(|kind| few.iter().any(|row| row.load.kind == *kind)));
-        assert!(few.len() <= 15, "{}", few.len());
+        assert!(few.len() <= 16, "{}", few.len());
     }
 }

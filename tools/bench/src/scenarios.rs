@@ -21,6 +21,7 @@ use std::path::Path;
 use self::Group::{Cloud, Costs, Further, Usual};
 use self::costs::{backups, gateway, sharing, users};
 use self::failover::Failure;
+use self::large_store::pods;
 use crate::cluster::{Delays, Layout, Testbed, Transport};
 use crate::error::{Error, Result};
 use crate::findings::{Figure, ScenarioResult};
@@ -133,6 +134,16 @@ pub fn all(settings: &Settings) -> Vec<Scenario> {
             .members(1)
             .flags(large_store::flags)
             .run(large_store::measure),
+        row("pods", &[], pods::title(&sizes, "1 to 3 members"))
+            .of(systems)
+            .members(1)
+            .flags(pods::flags)
+            .run(pods::cluster),
+        row("pods-alone", &[], pods::title(&sizes, "1 member"))
+            .of(systems)
+            .members(1)
+            .flags(pods::flags)
+            .run(pods::alone),
         row("follow-etcd", &[], following::etcd_title())
             .following(System::Etcd)
             .run(following::etcd),

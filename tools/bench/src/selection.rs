@@ -29,12 +29,14 @@ pub const HEADLINE: [&str; 11] = [
 const FURTHER: [&str; 5] = ["get-1", "range-64", "txn-64", "put-64-2k", "put-64-16k"];
 
 /// The names that `manual` stands for: all generated figures of the manual.
-const MANUAL: [&str; 8] = [
+const MANUAL: [&str; 10] = [
     "headline",
     "further",
     "costs",
     "cloud",
     "large-store",
+    "pods",
+    "pods-alone",
     "follow-etcd",
     "follow-large",
     "follow-standby",

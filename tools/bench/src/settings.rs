@@ -22,7 +22,7 @@ pub struct Settings {
     pub keys_windows: Windows,
     pub value_bytes: &'static [u32],
     pub failover_rounds: usize,
-    /// The systems of restarts, `overwrites` and `large-store`.
+    /// The systems of restarts, `overwrites` and the large stores.
     pub systems: &'static [System],
     /// Number of keys of the members that are restarted, and how often one is.
     pub restart_keys: u64,
@@ -60,9 +60,11 @@ impl Settings {
             _ => QUICK,
         };
         let large_store_keys = setup.keys.unwrap_or(usual.scenarios.large_store_keys);
+        let pod_store_bytes =
+            setup.gigabytes.map_or(usual.scenarios.pod_store_bytes, |it| it * 1_000_000_000);
         Settings {
             restart_keys: setup.keys.unwrap_or(usual.restart_keys),
-            scenarios: ScenarioSizes { large_store_keys, ..usual.scenarios },
+            scenarios: ScenarioSizes { large_store_keys, pod_store_bytes, ..usual.scenarios },
             ..usual
         }
     }
@@ -112,6 +114,7 @@ pub const QUICK: Settings = Settings {
         listed_keys: 200_000,
         restored_keys: 1 << 20,
         large_store_keys: 5 << 18,
+        pod_store_bytes: 5_000_000_000,
         copied_keys: 1 << 18,
         copy_memory_bytes: 256 << 20,
         follow_window: Duration::from_secs(40),
@@ -178,6 +181,7 @@ pub const SMOKE: Settings = Settings {
         listed_keys: 1000,
         restored_keys: 1024,
         large_store_keys: 1 << 15,
+        pod_store_bytes: 200_000_000,
         copied_keys: 1 << 15,
         copy_memory_bytes: 64 << 20,
         follow_window: Duration::from_secs(2),
@@ -245,6 +249,8 @@ pub struct ScenarioSizes {
     pub restored_keys: u64,
     /// Keys with values of 4 KiB in `large-store`.
     pub large_store_keys: u64,
+    /// Bytes of all versions of all pods in `pods` and `pods-alone`.
+    pub pod_store_bytes: u64,
     /// Keys with values of 4 KiB in `follow-large`, and the memory limit of their follower.
     pub copied_keys: u64,
     pub copy_memory_bytes: u64,

@@ -125,7 +125,7 @@ pub fn copy_title(sizes: &ScenarioSizes) -> String {
 pub fn copy(site: &Site<'_>) -> Result<Vec<Figure>> {
     let load = Load { value_bytes: LARGE_VALUE_BYTES, ..Load::new(LoadKind::Put, FILL_CLIENTS) };
     let end = End::Keys { up_to: site.sizes.copied_keys, limit: STEP_LIMIT };
-    drive(site, &site.cluster, &load, end, &["--random-values"])?;
+    drive(site, &site.cluster, &load, end, &[])?;
     // The writeback of etcd's file would slow the copy.
     rustix::fs::sync();
     let flags = |_: &Path| vec![format!("--memory-limit={}", site.sizes.copy_memory_bytes)];

@@ -31,21 +31,30 @@ const CONNECTIONS: u64 = 4;
 const WATCHERS: u64 = 5;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// Keys in a page of a list: the default of Kubernetes' clients.
-const PAGE_KEYS: i64 = 500;
+pub const PAGE_KEYS: i64 = 500;
 /// Lifetime of events in seconds: Kubernetes' default.
 const EVENT_TTL: i64 = 3600;
 /// Timeout for a cycle.
 const CYCLE_LIMIT: Duration = Duration::from_secs(120);
+/// The keys of a filled store end in eight digits, so that the load generator can get them.
+pub const STORED_PREFIX: &str = "/registry/pods/default/pod-";
+/// Watchers of a filled store, and the cycles with and without compactions on it.
+const STORED_WATCHERS: u64 = 10;
+const STORED_CYCLES: i64 = 5;
+
+pub fn stored_key(number: u64) -> String {
+    format!("{STORED_PREFIX}{number:08}")
+}
 
 /// Creates the objects, then runs whole cycles until the window has passed.
 pub async fn measure(site: &Site<'_>) -> Result<Vec<Figure>> {
-    let mut plane = ControlPlane::create(site).await?;
+    let mut plane = ControlPlane::connect(site, site.sizes.pods, WATCHERS, 1).await?;
+    plane.create_objects().await?;
     let before = site.sample()?;
     let start = Instant::now();
     while start.elapsed() < site.sizes.window {
-        interrupt::check()?;
-        let cycle = tokio::time::timeout(CYCLE_LIMIT, plane.cycle(site.sizes.cycle_updates));
-        cycle.await.context("a cycle of updates")??;
+        // Every watcher has this revision, so compacting up to it cancels none.
+        plane.cycle(Beside::CompactionAndList(plane.progress.revision.get())).await?;
     }
     let seconds = start.elapsed().as_secs_f64();
     let cpu_micros = site.sample()?.since(&before).cpu_micros;
@@ -59,6 +68,36 @@ pub async fn measure(site: &Site<'_>) -> Result<Vec<Figure>> {
     ])
 }
 
+/// Updates the pods of a filled store, which have these revisions and one older version each: first
+/// without compactions, then while each cycle compacts an equal part of those older versions.
+pub async fn measure_stored(site: &Site<'_>, revisions: &[i64]) -> Result<Vec<Figure>> {
+    let (pods, newest) = (revisions.len() as i64, revisions.iter().copied().max().unwrap_or(1));
+    let mut plane = ControlPlane::connect(site, pods as u64, STORED_WATCHERS, newest).await?;
+    plane.updaters.iter_mut().for_each(|updater| updater.adopt_stored(revisions));
+    let warm_up = [Beside::Nothing];
+    plane.rate(&warm_up).await?;
+    let without = plane.rate(&[Beside::Nothing; STORED_CYCLES as usize]).await?;
+    let compaction = |cycle| Beside::Compaction(newest - pods + pods * cycle / STORED_CYCLES);
+    let during = plane.rate(&(1..=STORED_CYCLES).map(compaction).collect::<Vec<_>>()).await?;
+    Ok(vec![
+        Figure::rate("updates/s", without),
+        Figure::rate("updates/s during compactions", during),
+        Figure {
+            show: short,
+            ..Figure::rate("the same, relative to no compactions", during / without)
+        },
+        Figure::new("failed requests", plane.progress.failed.get() as f64, count),
+    ])
+}
+
+/// The requests beside the updates of a cycle, with the revision to compact.
+#[derive(Clone, Copy)]
+enum Beside {
+    Nothing,
+    Compaction(i64),
+    CompactionAndList(i64),
+}
+
 /// All clients of the load.
 struct ControlPlane {
     updaters: Vec<Updater>,
@@ -67,13 +106,22 @@ struct ControlPlane {
     reader: Connection,
     progress: Rc<Progress>,
     pods: u64,
+    cycle_updates: u64,
+    watchers: u64,
+    /// The revision at which the watchers were created.
+    first_revision: i64,
 }
 
 impl ControlPlane {
-    async fn create(site: &Site<'_>) -> Result<ControlPlane> {
+    async fn connect(
+        site: &Site<'_>,
+        pods: u64,
+        watchers: u64,
+        first_revision: i64,
+    ) -> Result<ControlPlane> {
         let (endpoints, options) = (&site.endpoints, &site.cluster.options);
         let layout =
-            Layout { progress_interval: PROGRESS_INTERVAL, ..Layout::new(WATCHERS, WATCHERS) };
+            Layout { progress_interval: PROGRESS_INTERVAL, ..Layout::new(watchers, watchers) };
         let create = |_| WatchCreateRequest {
             key: "/registry/".into(),
             range_end: "/registry0".into(),
@@ -84,35 +132,66 @@ impl ControlPlane {
         let mut reader = Connection::open_with(&endpoints[1], options).await?;
         let grant = LeaseGrantRequest { id: EVENT_LEASE, ttl: EVENT_TTL };
         reader.ask("Lease/LeaseGrant", [grant], 1).await?;
-        let (progress, pods) = (Rc::new(Progress::new()), site.sizes.pods);
+        let progress = Rc::new(Progress::new(first_revision));
         let mut updaters = Vec::new();
         for (n, endpoint) in (0..CONNECTIONS).zip(endpoints.iter().cycle()) {
             let connection = Connection::open_with(endpoint, options).await?;
             let own = n * pods / CONNECTIONS..(n + 1) * pods / CONNECTIONS;
-            let mut updater = Updater::new(connection, Rc::clone(&progress), own);
-            let created = tokio::time::timeout(CYCLE_LIMIT, updater.create_objects());
-            created.await.context("creating objects")??;
-            updaters.push(updater);
+            updaters.push(Updater::new(connection, Rc::clone(&progress), own));
         }
-        progress.latencies.borrow_mut().reset();
-        let mut plane = ControlPlane { updaters, watching, reader, progress, pods };
-        plane.wait_for_events().await?;
-        Ok(plane)
+        let cycle_updates = site.sizes.cycle_updates;
+        Ok(ControlPlane {
+            updaters,
+            watching,
+            reader,
+            progress,
+            pods,
+            cycle_updates,
+            watchers,
+            first_revision,
+        })
     }
 
-    async fn cycle(&mut self, updates: u64) -> Result {
-        // Every watcher has this revision, so compacting up to it cancels none.
-        let compaction =
-            CompactionRequest { revision: self.progress.revision.get(), physical: false };
-        self.progress.remaining.set(updates);
+    async fn create_objects(&mut self) -> Result {
+        for updater in &mut self.updaters {
+            let created = tokio::time::timeout(CYCLE_LIMIT, updater.create_objects());
+            created.await.context("creating objects")??;
+        }
+        self.progress.latencies.borrow_mut().reset();
+        self.wait_for_events().await
+    }
+
+    /// Runs cycles, and returns their successful updates per second.
+    async fn rate(&mut self, cycles: &[Beside]) -> Result<f64> {
+        let (start, before) = (Instant::now(), self.progress.revision.get());
+        for &beside in cycles {
+            self.cycle(beside).await?;
+        }
+        Ok((self.progress.revision.get() - before) as f64 / start.elapsed().as_secs_f64())
+    }
+
+    async fn cycle(&mut self, beside: Beside) -> Result {
+        interrupt::check()?;
+        tokio::time::timeout(CYCLE_LIMIT, self.update(beside))
+            .await
+            .context("a cycle of updates")?
+    }
+
+    async fn update(&mut self, beside: Beside) -> Result {
+        self.progress.remaining.set(self.cycle_updates);
         let mut running = JoinSet::new();
         for mut updater in self.updaters.drain(..) {
             running.spawn_local(async move { updater.update().await.map(|()| updater) });
         }
-        if self.reader.request("KV/Compact", &compaction, |_| ()).await?.is_none() {
-            self.progress.count_failure();
+        if let Beside::Compaction(revision) | Beside::CompactionAndList(revision) = beside {
+            let compaction = CompactionRequest { revision, physical: false };
+            if self.reader.request("KV/Compact", &compaction, |_| ()).await?.is_none() {
+                self.progress.count_failure();
+            }
         }
-        self.list_pods().await?;
+        if let Beside::CompactionAndList(_) = beside {
+            self.list_pods().await?;
+        }
         self.updaters = running.join_all().await.into_iter().collect::<Result<_>>()?;
         self.wait_for_events().await
     }
@@ -144,8 +223,9 @@ impl ControlPlane {
     }
 
     async fn wait_for_events(&mut self) -> Result {
-        // A new cluster is at revision 1, and each later revision has one event.
-        let events = WATCHERS * (self.progress.revision.get() - 1).unsigned_abs();
+        // Each revision has one event.
+        let events =
+            self.watchers * (self.progress.revision.get() - self.first_revision).unsigned_abs();
         self.watching.wait_for(events, CYCLE_LIMIT).await.map(drop)
     }
 }

@@ -4,6 +4,7 @@
 
 mod deletion;
 mod page_cache;
+pub mod pods;
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +13,7 @@ use crate::findings::{Figure, LoadReport, median};
 use crate::generator::{self, End};
 use crate::load::{Load, LoadKind};
 use crate::number_format::{bytes, micros, short};
-use crate::scenarios::costs::without_errors;
+use crate::scenarios::costs::{drive, without_errors};
 use crate::settings::ScenarioSizes;
 use crate::site::Site;
 use crate::system::System;
@@ -30,6 +31,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time between two compactions during overwrites, and the revisions that each keeps.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(2);
 const REVISIONS_KEPT: i64 = 1000;
+
+/// The name of a step, and its measurement.
+type Step = (&'static str, fn(&mut Site<'_>) -> Result<Vec<Figure>>);
 
 pub fn title(sizes: &ScenarioSizes) -> String {
     format!("{} store", bytes(store_bytes(sizes) as f64))
@@ -50,19 +54,27 @@ pub fn flags(system: System, sizes: &ScenarioSizes) -> Vec<String> {
     }]
 }
 
-/// Runs all steps. Prints the figures of each at once, because a later failure discards them.
+/// Runs all steps on a store of random bytes.
 pub fn measure(site: &mut Site<'_>) -> Result<Vec<Figure>> {
-    type Step = fn(&mut Site<'_>) -> Result<Vec<Figure>>;
-    let steps: [(&str, Step); 6] = [
+    let steps: [Step; 6] = [
         ("fill", fill),
         ("restarts", restarts),
-        ("gets", gets),
-        ("join", join),
+        ("gets", |site| gets(site, "", site.sizes.large_store_keys)),
+        ("join", |site| join(site, &flags(System::RaftKv, site.sizes))),
         ("overwrites", overwrites),
         ("deletion", deletion::measure),
     ];
-    check_free_space(site)?;
-    site.cluster.wait_limit = step_limit(site.sizes);
+    // Raft-KV's second member has a copy. etcd's pages are partly empty, and it defragments into
+    // a new file.
+    let copies = if site.cluster.system == System::Etcd { 2.5 } else { 2.1 };
+    check_free_space(site, copies * store_bytes(site.sizes) as f64)?;
+    run(site, store_bytes(site.sizes), &steps)
+}
+
+/// Runs the steps. Prints the figures of each at once, because a later failure discards them.
+fn run(site: &mut Site<'_>, store_bytes: u64, steps: &[Step]) -> Result<Vec<Figure>> {
+    // Half a minute, and a minute for each GiB.
+    site.cluster.wait_limit = Duration::from_secs(30 + ((60 * store_bytes) >> 30));
     let mut all = Vec::new();
     for (name, step) in steps {
         let start = Instant::now();
@@ -75,23 +87,17 @@ pub fn measure(site: &mut Site<'_>) -> Result<Vec<Figure>> {
     Ok(all)
 }
 
-/// Returns the timeout of each wait: half a minute, and a minute for each GiB.
-fn step_limit(sizes: &ScenarioSizes) -> Duration {
-    Duration::from_secs(30 + ((60 * store_bytes(sizes)) >> 30))
-}
-
-fn check_free_space(site: &Site<'_>) -> Result {
-    // Raft-KV's second member has a copy. etcd's pages are partly empty, and it defragments into
-    // a new file.
-    let copies = if site.cluster.system == System::Etcd { 2.5 } else { 2.1 };
-    let needed = copies * store_bytes(site.sizes) as f64 + f64::from(1 << 30);
+/// Fails unless the disk can take `more_bytes`, and 1 GiB for logs.
+fn check_free_space(site: &Site<'_>, more_bytes: f64) -> Result {
+    let needed = more_bytes + f64::from(1 << 30);
     let folder = site.testbed.data.path();
     let disk = rustix::fs::statvfs(folder).context(folder.display())?;
     let free = (disk.f_bavail * disk.f_frsize) as f64;
     if free < needed {
         let (needed, free, folder) = (bytes(needed), bytes(free), folder.display());
         return Err(Error(format!(
-            "the store needs {needed}, but {folder} has {free} free; lower --keys or change --data"
+            "the store needs {needed}, but {folder} has {free} free; lower --keys or \
+             --gigabytes, or change --data"
         )));
     }
     Ok(())
@@ -100,9 +106,9 @@ fn check_free_space(site: &Site<'_>) -> Result {
 /// Writes all keys in ascending order.
 fn fill(site: &mut Site<'_>) -> Result<Vec<Figure>> {
     let keys = site.sizes.large_store_keys;
-    let end = End::Keys { up_to: keys, limit: step_limit(site.sizes) };
+    let end = End::Keys { up_to: keys, limit: site.cluster.wait_limit };
     let (mut anonymous, mut totals) = (0, Vec::new());
-    let report = drive(site, LoadKind::Put, keys, end, || {
+    let report = put(site, keys, end, || {
         anonymous = site.cluster.memory(0, proc::anonymous_bytes)?.max(anonymous);
         totals.extend(checkpoint_totals(site));
         Ok(())
@@ -149,23 +155,29 @@ fn restarts(site: &mut Site<'_>) -> Result<Vec<Figure>> {
 }
 
 /// Gets random keys right after the last cold start, and again with all files in the page cache.
-fn gets(site: &mut Site<'_>) -> Result<Vec<Figure>> {
-    let (keys, end) = (site.sizes.large_store_keys, End::After(2 * site.sizes.window));
-    let cold = drive(site, LoadKind::Get, keys, end, || Ok(()))?;
+fn gets(site: &Site<'_>, prefix: &str, keys: u64) -> Result<Vec<Figure>> {
+    let cold = get_rate(site, prefix, keys)?;
     page_cache::load(&site.cluster.folders()[0])?;
-    let warm = drive(site, LoadKind::Get, reshuffled(keys), end, || Ok(()))?;
+    let warm = get_rate(site, prefix, reshuffled(keys))?;
     Ok(vec![
-        Figure::rate("gets/s after a cold start", cold.per_second),
-        Figure::rate("gets/s with a warm page cache", warm.per_second),
+        Figure::rate("gets/s after a cold start", cold),
+        Figure::rate("gets/s with a warm page cache", warm),
     ])
 }
 
-/// Adds a second Raft-KV member with the same memory limit, and removes it again.
-fn join(site: &mut Site<'_>) -> Result<Vec<Figure>> {
+/// Returns the rate of random gets among the first `keys` keys with this prefix.
+fn get_rate(site: &Site<'_>, prefix: &str, keys: u64) -> Result<f64> {
+    let load = Load { keys, ..Load::new(LoadKind::Get, GET_CLIENTS) };
+    let (end, flag) = (End::After(2 * site.sizes.window), format!("--key-prefix={prefix}"));
+    Ok(drive(site, &site.cluster, &load, end, &[&flag])?.per_second)
+}
+
+/// Adds a second Raft-KV member with these flags, and removes it again.
+fn join(site: &mut Site<'_>, flags: &[String]) -> Result<Vec<Figure>> {
     let (mut time, mut peak) = (f64::NAN, f64::NAN);
     if site.cluster.system == System::RaftKv {
-        let flags = flags(System::RaftKv, site.sizes);
-        time = site.cluster.join_with(site.testbed, &flags)?.as_micros() as f64;
+        check_free_space(site, site.cluster.data_file_bytes() as f64)?;
+        time = site.cluster.join_with(site.testbed, flags)?.as_micros() as f64;
         peak = site.cluster.memory(1, proc::resident_bytes_max)? as f64;
         site.cluster.discard_newest()?;
     }
@@ -180,9 +192,9 @@ fn overwrites(site: &mut Site<'_>) -> Result<Vec<Figure>> {
     let keys = site.sizes.large_store_keys.div_ceil(10);
     let total = keys * 3 / 2;
     let (end, mut compacted) =
-        (End::Requests { total, limit: step_limit(site.sizes) }, Instant::now());
+        (End::Requests { total, limit: site.cluster.wait_limit }, Instant::now());
     let mut overwrite = |keys| {
-        drive(site, LoadKind::Put, keys, end, || {
+        put(site, keys, end, || {
             if compacted.elapsed() >= COMPACTION_INTERVAL {
                 compacted = Instant::now();
                 site.cluster.compact(REVISIONS_KEPT);
@@ -208,21 +220,16 @@ fn reshuffled(keys: u64) -> u64 {
     keys.saturating_sub(1).max(1)
 }
 
-/// Runs a load on the first `keys` keys, and calls `poll` meanwhile. Fails if any request does.
-fn drive(
+/// Puts the first `keys` keys, and calls `poll` meanwhile. Fails if any request does.
+fn put(
     site: &Site<'_>,
-    kind: LoadKind,
     keys: u64,
     end: End,
     mut poll: impl FnMut() -> Result,
 ) -> Result<LoadReport> {
-    let (clients, flags) = match kind {
-        LoadKind::Put => (PUT_CLIENTS, vec!["--random-values".to_owned()]),
-        _ => (GET_CLIENTS, Vec::new()),
-    };
-    let load = Load { keys, value_bytes: VALUE_BYTES, ..Load::new(kind, clients) };
+    let load = Load { keys, value_bytes: VALUE_BYTES, ..Load::new(LoadKind::Put, PUT_CLIENTS) };
     let raft_kv = &site.testbed.programs.raft_kv;
-    let mut running = generator::start_with(&load, raft_kv, &site.endpoints, end, &flags)?;
+    let mut running = generator::start(&load, raft_kv, &site.endpoints, end)?;
     while !running.is_over() {
         interrupt::sleep(POLL_INTERVAL)?;
         poll()?;

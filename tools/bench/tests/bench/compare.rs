@@ -135,6 +135,7 @@ fn every_scenario_has_figures_of_both_systems() {
         "member-restart",
         "one-client",
         "steady-200",
+        "pods",
     ];
     let found = compare(&[&["--smoke", "--only"], &names[..], &more].concat());
     let scenarios = found["scenarios"].as_array().unwrap();

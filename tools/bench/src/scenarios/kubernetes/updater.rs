@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
+use std::sync::LazyLock;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -14,17 +15,24 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse};
 
+use super::stored_key;
 use crate::connection::{CallId, Connection};
 use crate::error::Result;
 use crate::limits::{histogram, micros};
+use crate::pod;
 
 /// The etcd lease that all events are attached to.
 pub const EVENT_LEASE: i64 = 1;
-/// Updates in flight on a connection. More could exceed the server's initial flow-control window.
+/// Updates in flight on a connection.
 const CLIENTS: usize = 16;
 const PODS_PER_NODE: usize = 4;
-/// The bytes that all values are cut from.
-static VALUE: [u8; 2 << 10] = [b'v'; 2 << 10];
+/// The ends of generated pods, from which short objects are cut. They are prepared once to save CPU
+/// time, and are too many for a compression dictionary to hold.
+static SHORT_VALUES: LazyLock<Vec<Bytes>> = LazyLock::new(|| {
+    let end = |pod: Vec<u8>| Bytes::copy_from_slice(&pod[pod.len() - SHORT_POD_BYTES..]);
+    (0..2000).map(|number| end(pod::encode(number, 0))).collect()
+});
+const SHORT_POD_BYTES: usize = 2 << 10;
 
 /// The counters that all updaters share.
 pub struct Progress {
@@ -39,9 +47,9 @@ pub struct Progress {
 }
 
 impl Progress {
-    pub fn new() -> Progress {
+    pub fn new(revision: i64) -> Progress {
         let latencies = histogram().into();
-        Progress { remaining: 0.into(), revision: 1.into(), failed: 0.into(), latencies }
+        Progress { remaining: 0.into(), revision: revision.into(), failed: 0.into(), latencies }
     }
 
     pub fn count_failure(&self) {
@@ -52,6 +60,8 @@ impl Progress {
 #[derive(Clone, Copy)]
 enum Kind {
     Pod,
+    /// A pod of a filled store, at its full length.
+    StoredPod,
     /// The Lease object that a kubelet updates as its heartbeat.
     NodeLease,
     /// An object that is created once, with an etcd lease.
@@ -60,6 +70,7 @@ enum Kind {
 
 struct Object {
     kind: Kind,
+    number: u64,
     key: Bytes,
     /// The revision of the last update, or 0 before the object exists.
     revision: i64,
@@ -72,20 +83,26 @@ impl Object {
         let pod = format!("team-{:02}/checkout-service-{id:016x}", id % 50);
         let key = match kind {
             Kind::Pod => format!("/registry/pods/{pod}"),
+            Kind::StoredPod => stored_key(number),
             Kind::NodeLease => format!("/registry/leases/kube-node-lease/worker-{id:016x}"),
             Kind::Event => format!("/registry/events/{pod}.{number:016x}"),
         };
-        Object { kind, key: key.into(), revision: 0 }
+        Object { kind, number, key: key.into(), revision: 0 }
     }
 
     /// Returns a transaction that puts the object if it is unchanged, and otherwise reads it.
     fn update(&self) -> TxnRequest {
-        let (len, lease) = match self.kind {
-            Kind::Pod => (VALUE.len(), 0),
-            Kind::NodeLease => (512, 0),
-            Kind::Event => (768, EVENT_LEASE),
+        let version = self.revision.unsigned_abs();
+        let short = |len: usize| {
+            SHORT_VALUES[(self.number + version) as usize % SHORT_VALUES.len()].slice(..len)
         };
-        let (key, value) = (|| self.key.clone(), Bytes::from_static(&VALUE[..len]));
+        let (value, lease) = match self.kind {
+            Kind::Pod => (short(SHORT_POD_BYTES), 0),
+            Kind::StoredPod => (pod::encode(self.number, version).into(), 0),
+            Kind::NodeLease => (short(512), 0),
+            Kind::Event => (short(768), EVENT_LEASE),
+        };
+        let key = || self.key.clone();
         let put = PutRequest { key: key(), value, lease, ..PutRequest::default() };
         let get = RangeRequest { key: key(), ..RangeRequest::default() };
         TxnRequest {
@@ -120,6 +137,15 @@ impl Updater {
         Updater { connection, progress, pods, node_leases, in_flight: HashMap::new() }
     }
 
+    /// Replaces all objects by the stored pods of the same numbers, which have these revisions.
+    pub fn adopt_stored(&mut self, revisions: &[i64]) {
+        self.node_leases.clear();
+        for pod in &mut self.pods {
+            let revision = revisions[pod.number as usize];
+            *pod = Object { revision, ..Object::new(Kind::StoredPod, pod.number) };
+        }
+    }
+
     /// Creates all pods and Lease objects.
     pub async fn create_objects(&mut self) -> Result {
         let mut new: Vec<_> = self.pods.drain(..).chain(self.node_leases.drain(..)).collect();
@@ -127,14 +153,16 @@ impl Updater {
     }
 
     /// Updates objects until the cycle has no updates left. Of 20, one creates an event, five
-    /// update a Lease object and 14 a pod.
+    /// update a Lease object and 14 a pod. Stored pods get all 20.
     pub async fn update(&mut self) -> Result {
         // The revision at the start of the cycle keeps its events' keys apart from earlier ones.
         let cycle = self.progress.revision.get().unsigned_abs();
+        let has_only_pods = self.node_leases.is_empty();
         self.run(|updater| {
             let n = updater.progress.remaining.get().checked_sub(1)?;
             updater.progress.remaining.set(n);
             match n % 20 {
+                _ if has_only_pods => updater.pods.pop_front(),
                 0 => Some(Object::new(Kind::Event, (cycle << 32) | n)),
                 slot if slot % 4 == 1 => updater.node_leases.pop_front(),
                 _ => updater.pods.pop_front(),
@@ -182,7 +210,7 @@ impl Updater {
             object.revision = found.kvs.first().map_or(0, |kv| kv.mod_revision);
         }
         match object.kind {
-            Kind::Pod => self.pods.push_back(object),
+            Kind::Pod | Kind::StoredPod => self.pods.push_back(object),
             Kind::NodeLease => self.node_leases.push_back(object),
             Kind::Event => {}
         }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use raft_kv_client::{Client, Delete, Options};
 
-use super::{POLL_INTERVAL, step_limit, store_bytes};
+use super::{POLL_INTERVAL, store_bytes};
 use crate::error::{Context, Error, Result};
 use crate::findings::Figure;
 use crate::interrupt;
@@ -23,7 +23,7 @@ const PUT_PAUSE: Duration = Duration::from_millis(1);
 
 /// Deletes the upper half of the keys, which were not overwritten, while one client puts.
 pub fn measure(site: &mut Site<'_>) -> Result<Vec<Figure>> {
-    let (endpoint, limit) = (site.endpoints[0].clone(), step_limit(site.sizes));
+    let (endpoint, limit) = (site.endpoints[0].clone(), site.cluster.wait_limit);
     let (running, stop) = channel();
     let puts = std::thread::spawn(move || block_on(longest_put(&endpoint, limit, &stop)));
     let time = delete_half(site)?;
@@ -60,7 +60,7 @@ fn delete_half(site: &Site<'_>) -> Result<f64> {
         request(cluster, "defragmenting", async |client| client.defragment().await)?;
     }
     while cluster.directory_bytes() as f64 > goal {
-        if start.elapsed() > step_limit(site.sizes) {
+        if start.elapsed() > site.cluster.wait_limit {
             return Ok(f64::INFINITY);
         }
         interrupt::sleep(POLL_INTERVAL)?;
