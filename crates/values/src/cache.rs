@@ -4,6 +4,7 @@
 //! history never displaces live data. Live values get a second chance if they were read.
 
 use crate::block_values::BlockValues;
+use crate::compressed::Headers;
 use crate::copies::{LocalCopies, Peers};
 use crate::lock;
 use crate::retention::Retention;
@@ -26,6 +27,8 @@ pub(crate) const HISTORY_BYTES_MAX: u64 = if cfg!(test) { 3000 } else { 128 << 2
 pub struct Cache {
     /// The memory that only old views keep. Cached values give way to it.
     pub retention: Retention,
+    /// The headers of compressed files. Cached values give way to them, up to half of `capacity`.
+    pub(crate) headers: Headers,
     /// The bound of `unwritten` and `cached` together. All three count bytes of memory.
     capacity: AtomicU64,
     unwritten: AtomicU64,
@@ -63,6 +66,8 @@ pub struct Usage {
     pub unwritten: u64,
     /// The memory of the other values, in bytes.
     pub cached: u64,
+    /// The memory of the headers of compressed files, in bytes.
+    pub headers: u64,
     /// The number of values that were read from files.
     pub disk_reads: u64,
     /// The number of values that peers have supplied.
@@ -107,6 +112,7 @@ impl Cache {
             capacity: self.capacity.load(Relaxed),
             unwritten: self.unwritten.load(Relaxed),
             cached: self.cached.load(Relaxed),
+            headers: self.headers.bytes(),
             disk_reads: self.disk_reads.load(Relaxed),
             fetched: self.fetched.load(Relaxed),
             failed: self.failed.load(Relaxed),
@@ -191,7 +197,12 @@ impl Cache {
     /// Evicts values while a bound is exceeded, from a bounded number of blocks.
     pub(crate) fn trim(&self) {
         for _ in 0..TRIMMED_BLOCKS_MAX {
-            let is_full = self.used() > self.capacity.load(Relaxed);
+            let capacity = self.capacity.load(Relaxed);
+            let evictable = capacity.saturating_sub(self.unwritten.load(Relaxed));
+            if self.headers.evict_beyond(evictable.min(capacity / 2)) {
+                continue;
+            }
+            let is_full = self.used() > capacity;
             if !is_full && self.history.load(Relaxed) <= self.history_max() {
                 return;
             }
@@ -227,7 +238,8 @@ impl Cache {
     }
 
     fn used(&self) -> u64 {
-        self.unwritten.load(Relaxed) + self.cached.load(Relaxed) + self.retention.bytes()
+        let values = self.unwritten.load(Relaxed) + self.cached.load(Relaxed);
+        values + self.headers.bytes() + self.retention.bytes()
     }
 }
 
@@ -238,6 +250,7 @@ impl Default for Cache {
             Default::default();
         Cache {
             retention: Retention::default(),
+            headers: Headers::default(),
             capacity: u64::MAX.into(),
             unwritten,
             cached,

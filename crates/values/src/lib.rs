@@ -18,6 +18,7 @@
 
 mod block_values;
 mod cache;
+mod compressed;
 mod copies;
 mod reading;
 mod retention;
@@ -28,6 +29,7 @@ mod value;
 
 pub use block_values::{BlockValues, Layout, Place, ValueFile};
 pub use cache::{Cache, Usage};
+pub use compressed::{CompressedFile, Compression, Compressor, HeaderPlace};
 pub use copies::{LocalCopies, PeerValues, Peers};
 pub use reading::{Purpose, ReadError, Unreadable, read};
 pub use retention::{Hold, Retained, Retention};

@@ -82,6 +82,14 @@ impl SplitMix64 {
         self.below(100) < percent
     }
 
+    /// Returns `len` bytes, which do not compress.
+    pub fn bytes(&mut self, len: usize) -> Vec<u8> {
+        let mut bytes = vec![0; len.next_multiple_of(8)];
+        bytes.as_chunks_mut().0.fill_with(|| self.next().to_le_bytes());
+        bytes.truncate(len);
+        bytes
+    }
+
     /// Returns one of the items, which must not be empty.
     pub fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
         &items[self.below(items.len() as u64) as usize]

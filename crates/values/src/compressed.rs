@@ -1,0 +1,146 @@
+//! The values of a file, each compressed alone with the file's dictionary.
+//!
+//! A [`CompressedFile`] is read at the offsets that the values would have without compression. So
+//! no record, layout or digest of a store depends on the compressor.
+//!
+//! | part | contents |
+//! |---|---|
+//! | header | the lengths of the values, and the dictionary; begins a sector |
+//! | values | each as a Zstandard frame, or as it is unless the frame is shorter |
+//! | header again | begins a sector |
+
+mod header;
+#[cfg(test)]
+mod tests;
+mod writing;
+
+pub(crate) use header::Headers;
+pub use writing::{Compression, Compressor};
+
+use crate::block_values::ValueFile;
+use crate::cache::Cache;
+use crate::lock;
+use crate::value::Stub;
+use header::{HEADER_BYTES_MAX, Header};
+use std::cell::RefCell;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use zstd::zstd_safe::DCtx;
+
+/// The place of the two copies of a file's header.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HeaderPlace {
+    /// The offset of each copy, counted from the end of the file's blocks.
+    pub offsets: [u64; 2],
+    /// The length and the checksum of one copy.
+    pub stub: Stub,
+}
+
+/// The uncompressed values of a file, from offset 0. Each read must cover whole values.
+pub struct CompressedFile {
+    file: Arc<dyn ValueFile>,
+    start: u64,
+    place: HeaderPlace,
+    cache: Arc<Cache>,
+    /// The key of the header among the cache's [`Headers`]; 0 before the first read.
+    ticket: AtomicU64,
+    /// Whether the first copy of the header was reported as corrupt.
+    is_reported: AtomicBool,
+}
+
+impl CompressedFile {
+    /// Opens the values of a `file` whose blocks end at `start`. Reads nothing.
+    pub fn new(
+        file: Arc<dyn ValueFile>,
+        start: u64,
+        place: HeaderPlace,
+        cache: &Arc<Cache>,
+    ) -> CompressedFile {
+        let (cache, (ticket, is_reported)) = (Arc::clone(cache), Default::default());
+        CompressedFile { file, start, place, cache, ticket, is_reported }
+    }
+
+    fn header(&self) -> io::Result<Arc<Header>> {
+        let headers = &self.cache.headers;
+        if let Some(header) = headers.get(self.ticket.load(Relaxed)) {
+            return Ok(header);
+        }
+        let header = Arc::new(match self.read_header(0) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                self.read_header(1).inspect(|_| self.report(&error))?
+            }
+            first => first?,
+        });
+        // Another thread may have read it meanwhile.
+        headers.remove(self.ticket.swap(headers.insert(Arc::clone(&header)), Relaxed));
+        Ok(header)
+    }
+
+    fn read_header(&self, copy: usize) -> io::Result<Header> {
+        let HeaderPlace { offsets, stub } = self.place;
+        let stored = self.read_stored(offsets[copy], HEADER_BYTES_MAX.min(stub.len as usize))?;
+        let header = stub.matches(&stored).then(|| Header::decode(&stored)).flatten();
+        header.ok_or_else(|| corrupt("the header of the compressed values is corrupt"))
+    }
+
+    fn read_stored(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+        let mut stored = vec![0; len];
+        self.file.read(&mut stored, self.start.saturating_add(offset))?;
+        Ok(stored)
+    }
+
+    /// Has the file rewritten while its second header is still intact.
+    fn report(&self, error: &io::Error) {
+        if !self.is_reported.swap(true, Relaxed) {
+            let name = self.name();
+            lock(&self.cache.corrupt).insert(name.to_owned(), format!("{name}: {error}"));
+        }
+    }
+}
+
+impl ValueFile for CompressedFile {
+    fn name(&self) -> &str {
+        self.file.name()
+    }
+
+    fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        let header = self.header()?;
+        let Some(bounds @ [first, .., last]) = header.bounds_of(offset, buffer.len()) else {
+            return Err(corrupt("the lengths of the compressed values do not match their records"));
+        };
+        let skipped = u64::from(self.place.stub.len) + u64::from(first.stored);
+        let offset = self.place.offsets[0].saturating_add(skipped);
+        let stored = self.read_stored(offset, last.after(*first).1)?;
+        for pair in bounds.windows(2) {
+            let (start, end) = (pair[0].after(*first), pair[1].after(*first));
+            let (value, stored) = (&mut buffer[start.0..end.0], &stored[start.1..end.1]);
+            if stored.len() == value.len() {
+                value.copy_from_slice(stored);
+            } else if !decompress(stored, &header.dictionary, value) {
+                return Err(corrupt("a compressed value is corrupt"));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Drop for CompressedFile {
+    fn drop(&mut self) {
+        self.cache.headers.remove(*self.ticket.get_mut());
+    }
+}
+
+/// Returns whether the frame has filled `to` exactly. Decoding in one call uses `to` as its window,
+/// so no length in the frame causes an allocation.
+fn decompress(frame: &[u8], dictionary: &[u8], to: &mut [u8]) -> bool {
+    thread_local! {
+        static CONTEXT: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
+    }
+    CONTEXT.with_borrow_mut(|it| it.decompress_using_dict(to, frame, dictionary)) == Ok(to.len())
+}
+
+fn corrupt(why: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why)
+}

@@ -1,0 +1,117 @@
+//! Compresses the values of one file in memory, with a dictionary of samples of those values.
+
+use super::HeaderPlace;
+use super::header::Header;
+use crate::value::Stub;
+use bytes::Bytes;
+use zstd::zstd_safe::{CCtx, CParameter, compress_bound};
+
+/// Maximum length of a dictionary. Each file that is being read has its own in memory.
+const DICTIONARY_BYTES_MAX: u64 = 128 << 10;
+/// A dictionary has at most the bytes of the values divided by this, because it is stored twice.
+const DICTIONARY_PART: u64 = 16;
+/// Maximum bytes that a dictionary takes from one sample.
+const SAMPLE_BYTES_MAX: usize = 32 << 10;
+/// The level's own hash table would find only the end of such a dictionary.
+const HASH_LOG: u32 = 15;
+/// Bytes of each sample that are compressed to decide about the whole file.
+const TRIAL_BYTES: usize = 4 << 10;
+/// The trial must save its length divided by this.
+const SAVED_PART_MIN: usize = 8;
+
+/// The choices of a writer. No reader depends on them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Compression {
+    /// The level of Zstandard.
+    pub level: i32,
+    /// The bytes that one fault of the disk destroys; not 0.
+    pub sector_bytes: u64,
+}
+
+/// The compressed values of a file that is being written.
+pub struct Compressor {
+    compression: Compression,
+    dictionary: Vec<u8>,
+    context: CCtx<'static>,
+    /// The length and the stored length of each value.
+    lens: Vec<[u32; 2]>,
+    /// The stored values of each call of [`Compressor::add`].
+    parts: Vec<Vec<u8>>,
+}
+
+impl Default for Compression {
+    fn default() -> Compression {
+        Compression { level: 1, sector_bytes: 4096 }
+    }
+}
+
+impl Compressor {
+    /// Begins a file with `value_bytes` of values. Returns `None` if the samples hardly compress.
+    ///
+    /// The samples must be values of this file, so that no deleted value outlasts its own file in
+    /// a dictionary. The dictionary takes the first ones.
+    pub fn new(
+        compression: Compression,
+        samples: &[Bytes],
+        value_bytes: u64,
+    ) -> Option<Compressor> {
+        let dictionary_len = DICTIONARY_BYTES_MAX.min(value_bytes / DICTIONARY_PART) as usize;
+        // Zstandard would parse a dictionary that begins with its magic number, as a value may.
+        let (mut dictionary, mut trial) = (vec![0], Vec::new());
+        for sample in samples {
+            let free = SAMPLE_BYTES_MAX.min(dictionary_len.saturating_sub(dictionary.len()));
+            dictionary.extend_from_slice(&sample[..sample.len().min(free)]);
+            trial.extend_from_slice(&sample[..sample.len().min(TRIAL_BYTES)]);
+        }
+        let mut context = CCtx::try_create()?;
+        let mut frame = Vec::with_capacity(compress_bound(trial.len()));
+        context.compress(&mut frame, &trial, compression.level).ok()?;
+        if frame.len() > trial.len() - trial.len() / SAVED_PART_MIN {
+            return None;
+        }
+        context.set_parameter(CParameter::CompressionLevel(compression.level)).ok()?;
+        context.set_parameter(CParameter::HashLog(HASH_LOG)).ok()?;
+        context.load_dictionary(&dictionary).ok()?;
+        let (lens, parts) = Default::default();
+        Some(Compressor { compression, dictionary, context, lens, parts })
+    }
+
+    /// Adds the next values, and returns the bytes that compressing them has saved.
+    pub fn add(&mut self, values: &[Bytes]) -> usize {
+        let longest = values.iter().map(Bytes::len).max().unwrap_or(0);
+        let mut frame = Vec::with_capacity(compress_bound(longest));
+        let (mut part, mut saved) = (Vec::new(), 0);
+        for value in values {
+            let stored = match self.context.compress2(&mut frame, value) {
+                Ok(len) if len < value.len() => &frame[..len],
+                _ => &value[..],
+            };
+            self.lens.push([value.len() as u32, stored.len() as u32]);
+            part.extend_from_slice(stored);
+            saved += value.len() - stored.len();
+        }
+        part.shrink_to_fit();
+        self.parts.push(part);
+        saved
+    }
+
+    /// Returns the parts to write after `start` bytes of blocks. Returns `None` unless they are
+    /// shorter than the values, so that the uncompressed length bounds every file.
+    pub fn finish(self, start: u64) -> Option<(HeaderPlace, Vec<Vec<u8>>)> {
+        let Compression { level, sector_bytes } = self.compression;
+        let header = Header::encode(&self.lens, &self.dictionary, level)?;
+        let sum = |nth: usize| self.lens.iter().map(|lens| u64::from(lens[nth])).sum::<u64>();
+        // A header shares no sector with the blocks or with its copy.
+        let aligned = |offset: u64| (start + offset).next_multiple_of(sector_bytes) - start;
+        let values_end = aligned(0) + header.len() as u64 + sum(1);
+        let offsets = [aligned(0), aligned(values_end)];
+        if offsets[1] + header.len() as u64 >= sum(0) {
+            return None;
+        }
+        let padded = |zeros: u64| [&vec![0; zeros as usize][..], &header].concat();
+        let mut parts = self.parts;
+        parts.insert(0, padded(offsets[0]));
+        parts.push(padded(offsets[1] - values_end));
+        Some((HeaderPlace { offsets, stub: Stub::of(&header) }, parts))
+    }
+}
