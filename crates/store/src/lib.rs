@@ -115,8 +115,9 @@ pub use selection::{SORTED_KEY_BYTES, Selection};
 pub use separate::{Moves, ValueSection, Warming, block_of, stored_versions};
 pub use span::Span;
 pub use values::{
-    Cache, HasValues, Hold, LocalCopies, PeerValues, Peers, Purpose, ReadError, Scratch, Stub,
-    Unreadable, Usage, Value, ValueFile, ValueRef,
+    Cache, CompressedFile, Compression, Compressor, HasValues, HeaderPlace, Hold, LocalCopies,
+    PeerValues, Peers, Purpose, ReadError, Scratch, Stub, Unreadable, Usage, Value, ValueFile,
+    ValueRef,
 };
 pub use view::{IsWanted, LEASE_OVERHEAD, Tally, View};
 

@@ -115,14 +115,18 @@ impl CheckpointBlock<'_> {
         at.block() == self.number() && self.records & 1 << at.index() != 0
     }
 
+    /// Returns the separate values of the needed records.
+    pub fn values(&self) -> Vec<ValueRef> {
+        let Some(block) = self.block.values() else { return Vec::new() };
+        let address = |index| Address::new(self.number(), index as u64);
+        let records = self.block.held(self.records);
+        records.filter_map(|(index, bytes)| reference(block, address(index), bytes)).collect()
+    }
+
     /// Reads the separate values of the needed records. Returns `None` if one has changed in memory.
     /// This may wait for the disk and for peers.
     pub fn read_values(&self) -> Option<Vec<(ValueRef, Result<Bytes, Unreadable>)>> {
-        let Some(block) = self.block.values() else { return Some(Vec::new()) };
-        let address = |index| Address::new(self.number(), index as u64);
-        let records = self.block.held(self.records);
-        let wanted = records.filter_map(|(index, bytes)| reference(block, address(index), bytes));
-        let wanted: Vec<ValueRef> = wanted.collect();
+        let wanted = self.values();
         let found = values::read(&wanted.iter().collect::<Vec<_>>(), Purpose::Rewrite);
         let checked = wanted.into_iter().zip(found).map(|(value, found)| {
             let is_intact = found.as_ref().map_or(true, |bytes| value.stub.matches(bytes));

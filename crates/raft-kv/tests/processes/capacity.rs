@@ -24,7 +24,8 @@ use tonic::Code;
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
 use crate::support::kv::{Connection, answers, status};
 use crate::support::store::{
-    Watch, alarms, all_keys, delete_all, delete_and_compact, fill, grant, load, op, put, until,
+    Watch, alarms, all_keys, delete_all, delete_and_compact, fill, grant, load, op, put, put_noise,
+    until,
 };
 use crate::support::{http2, print_note, run_alone};
 
@@ -56,7 +57,7 @@ fn disk_mib(directory: &Path) -> usize {
     files.map(|file| file.blocks() as usize * 512).sum::<usize>() / MIB
 }
 
-/// Returns the disk space that the manual recommends.
+/// Returns the disk space for two checkpoints and their log. The manual adds more for lagging peers.
 fn disk_mib_max(db_size_mib: usize) -> usize {
     db_size_mib * 5 / 2 + 500
 }
@@ -143,7 +144,7 @@ fn memory_stays_below_its_limit_under_random_overwrites() {
             tokio::spawn(async move {
                 for _ in 0..8 * keys / 64 {
                     while let Err(status) =
-                        put(&connection, &format!("key{}", rng.below(keys)), 1024).await
+                        put_noise(&connection, &format!("key{}", rng.below(keys)), 1024).await
                     {
                         assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
                         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -1,6 +1,7 @@
 //! Stores that exceed the memory limit, and whose values therefore come from the disk.
 
 mod commands;
+mod compression;
 mod corruption;
 mod held_views;
 mod long_reads;

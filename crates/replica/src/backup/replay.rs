@@ -2,6 +2,7 @@
 
 use crate::backup::founding::Dataset;
 use crate::backup::source::CheckpointManifest;
+use crate::checkpoint::files::compression::value_section;
 use crate::checkpoint::files::damaged;
 use crate::checkpoint::files::loader::Loader;
 use crate::checkpoint::work::RestoredState;
@@ -16,7 +17,7 @@ use crate::state::unsupported::Unsupported;
 use raft::{Entry, EntryKind, Index, Mark, Membership, decode_membership};
 use std::io;
 use std::sync::Arc;
-use store::{Cache, Revision, Unreadable, ValueSection};
+use store::{Cache, Revision, Unreadable};
 use wire::checkpoint::DataFile;
 use wire::log::TimeRecord;
 
@@ -62,8 +63,7 @@ impl ReplayStart<'_> {
         let Some((blocks, values)) = parts else {
             return self.loader.add(self.loader.decode(file, content, None)?);
         };
-        let (lost, stored) = (file.lost.clone(), self.cache.temporary_file(values)?);
-        let section = ValueSection { file: stored, range: 0..values.len() as u64, lost };
+        let section = value_section(file, (self.cache.temporary_file(values)?, 0), &self.cache);
         self.loader.add(self.loader.decode(file, blocks, Some(section))?)
     }
 

@@ -19,7 +19,7 @@ pub struct StateDigest {
     /// The digest of the state.
     pub digest: u64,
     /// The digests of the checkpoint's data files. Members with equal state have equal files, if they wrote
-    /// the same checkpoints before.
+    /// the same checkpoints before and compress alike. No verdict depends on them.
     pub files: Vec<u64>,
 }
 

@@ -28,6 +28,7 @@
 //! | 16 | transactions with the orders of the values that they compare |
 //! | 17 | steps that change the source and the relaying of a running cluster, or name its successor |
 //! | 18 | the same; followers commit and read in one round trip, and suspect a silent leader |
+//! | 19 | the same; data files may have compressed values |
 
 use store::CostLimits;
 
@@ -39,7 +40,7 @@ impl FeatureLevel {
     /// The level at which every log starts.
     pub const FIRST: FeatureLevel = FeatureLevel(1);
     /// The highest level that this release supports.
-    pub const LATEST: FeatureLevel = FeatureLevel(18);
+    pub const LATEST: FeatureLevel = FeatureLevel(19);
     /// The lowest level of a restored cluster, which is the highest of release 0.2.0.
     pub const RESTORED_MIN: FeatureLevel = FeatureLevel(15);
     /// Since this level entries may have layout 2.
@@ -88,6 +89,8 @@ impl FeatureLevel {
     pub const SWITCHOVER: FeatureLevel = FeatureLevel(17);
     /// Since this level consensus uses its [fast paths](raft::Node::use_fast_paths).
     pub const FAST_PATHS: FeatureLevel = FeatureLevel(18);
+    /// Since this level the separate values in a data file may be compressed.
+    pub const COMPRESSED_VALUES: FeatureLevel = FeatureLevel(19);
 
     /// Returns the limits of a command's cost at this level, given those of one step.
     pub fn cost_limits(self, one_step: CostLimits) -> CostLimits {

@@ -27,6 +27,7 @@ const FEATURES: &[(FeatureLevel, &str)] = &[
     (FeatureLevel::SWITCHOVER, "the check for direct clients of etcd before a promotion"),
     (FeatureLevel::FAST_PATHS, "reads and writes in one round trip at a follower"),
     (FeatureLevel::FAST_PATHS, "early elections when the leader is silent"),
+    (FeatureLevel::COMPRESSED_VALUES, "compression of long values"),
 ];
 
 impl Shared {

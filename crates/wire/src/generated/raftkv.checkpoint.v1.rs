@@ -265,6 +265,29 @@ pub struct DataFile {
     /// removed, because a read that has failed may succeed later.
     #[prost(message, repeated, tag = "8")]
     pub origins: ::prost::alloc::vec::Vec<DataFile>,
+    /// Present if the values are compressed. Feature level 19.
+    #[prost(message, optional, tag = "9")]
+    pub compressed: ::core::option::Option<CompressedValues>,
+    /// Whether compressing them was tried, and saved too little.
+    #[prost(bool, tag = "10")]
+    pub is_incompressible: bool,
+}
+/// The compressed values of a data file.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CompressedValues {
+    /// The sum of their uncompressed lengths.
+    #[prost(uint64, tag = "1")]
+    pub plain_len: u64,
+    /// The offsets of their header and of its copy, from the end of the blocks.
+    #[prost(uint64, tag = "2")]
+    pub header_offset: u64,
+    #[prost(uint64, tag = "3")]
+    pub copy_offset: u64,
+    /// The length and the CRC-32C of the header.
+    #[prost(uint32, tag = "4")]
+    pub header_len: u32,
+    #[prost(fixed32, tag = "5")]
+    pub header_crc: u32,
 }
 /// The relation of the cluster to one that it follows, or that follows it.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -79,8 +79,8 @@ fn key(number: usize) -> String {
     format!("cold/{number:03}")
 }
 
-fn value(number: usize) -> String {
-    key(number).repeat(32 << 10)
+fn value(number: usize) -> Vec<u8> {
+    [key(number).repeat(3).into_bytes(), SplitMix64::new(number as u64).bytes(256 << 10)].concat()
 }
 
 fn newest_file_with(folder: &Path, text: &str) -> PathBuf {

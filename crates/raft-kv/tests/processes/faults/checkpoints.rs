@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use crate::support::cluster::{Cluster, Member, START_LIMIT, wait_until_member_serves};
 use crate::support::kv::{Connection, get_request};
 use crate::support::run_alone;
+use crate::support::store::noise;
 
 /// Length of the values, in bytes: few and long, so that entries take much space and little time.
 const VALUE_BYTES: usize = 1 << 20;
@@ -26,7 +27,7 @@ const RECEIVED: &str = "installed a checkpoint from a peer";
 async fn overwrite(connection: &Connection, compacts: bool) {
     let mut revision = 0;
     for key in 0..KEYS {
-        let (key, value) = (format!("key/{key}").into(), vec![key; VALUE_BYTES].into());
+        let (key, value) = (format!("key/{key}").into(), noise(VALUE_BYTES).into());
         let put = pb::PutRequest { key, value, ..Default::default() };
         revision = connection.put(put).await.unwrap().header.unwrap().revision;
     }

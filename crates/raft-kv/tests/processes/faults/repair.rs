@@ -22,6 +22,7 @@ use crate::support::cluster::{
 use crate::support::command::{Run as _, raft_kv};
 use crate::support::files::{SECTOR, damage};
 use crate::support::kv::{Connection, get_request, put_request};
+use crate::support::store::noise;
 use crate::support::store::until;
 use crate::support::{block_on, count_from_env, run_alone, seed};
 
@@ -35,7 +36,7 @@ fn checkpoint_puts() -> usize {
 }
 
 async fn put(connection: &Connection, number: usize) -> i64 {
-    let (key, value) = (format!("key/{}", number % 20), vec![number as u8; VALUE_BYTES]);
+    let (key, value) = (format!("key/{}", number % 20), noise(VALUE_BYTES));
     connection.put(put_request(key, value)).await.unwrap().header.unwrap().revision
 }
 

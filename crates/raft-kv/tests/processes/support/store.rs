@@ -18,6 +18,16 @@ pub async fn put(connection: &Connection, key: &str, value_bytes: usize) -> Resu
     connection.put(put_request(key, vec![b'v'; value_bytes])).await.map(drop)
 }
 
+/// Returns a value that neither compresses nor resembles another, so that it takes its length on disk.
+pub fn noise(value_bytes: usize) -> Vec<u8> {
+    static SEED: AtomicUsize = AtomicUsize::new(0);
+    splitmix64::SplitMix64::new(SEED.fetch_add(1, Ordering::Relaxed) as u64).bytes(value_bytes)
+}
+
+pub async fn put_noise(connection: &Connection, key: &str, bytes: usize) -> Result<(), Status> {
+    connection.put(put_request(key, noise(bytes))).await.map(drop)
+}
+
 /// Puts the keys `key0000000`, `key0000001` and so on until NOSPACE. Returns their number.
 pub async fn fill(endpoint: &str, value_bytes: usize, clients: usize) -> usize {
     let (connection, next) =
@@ -27,7 +37,7 @@ pub async fn fill(endpoint: &str, value_bytes: usize, clients: usize) -> usize {
         tokio::spawn(async move {
             loop {
                 let key = format!("key{:07}", next.fetch_add(1, Ordering::Relaxed));
-                if let Err(status) = put(&connection, &key, value_bytes).await {
+                if let Err(status) = put_noise(&connection, &key, value_bytes).await {
                     return status;
                 }
             }

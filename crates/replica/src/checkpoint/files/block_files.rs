@@ -1,13 +1,15 @@
 //! Writes blocks to new data files: first the records of all, then their separate values.
 
 use crate::checkpoint::files::CheckpointFiles;
+use crate::checkpoint::files::compression::{describe, samples};
 use crate::checkpoint::files::loader::malformed;
 use crate::checkpoint::files::names::{UNFINISHED, data_name};
+use crate::checkpoint::files::reading::check_file;
 use crate::checkpoint::files::value_files::digest_of_blocks;
 use crate::checkpoint::work::Pace;
 use bytes::Bytes;
 use std::io;
-use store::{Checkpoint, CheckpointBlock, Moves};
+use store::{Checkpoint, CheckpointBlock, Compression, Compressor, Moves};
 use wal::{CheckedWriter, ContentId, Disk};
 use wire::checkpoint::DataFile;
 
@@ -28,6 +30,10 @@ pub(super) struct NewFiles<'a> {
     pub(super) files: Vec<DataFile>,
     /// The values that the store will read from other files than now.
     pub(super) moves: Moves,
+    /// `None` while the feature level allows no compression.
+    pub(super) compression: Option<Compression>,
+    /// The bytes that compression has saved so far in the blocks that are to be rewritten.
+    pub(super) saved_bytes: u64,
 }
 
 /// The reason why a checkpoint must not be completed.
@@ -37,13 +43,16 @@ pub(super) enum Abort {
     Corrupt(String),
 }
 
+/// Appends parts to a file. The number is that of further bytes for which the work is throttled.
+type Write<'a> = &'a mut dyn FnMut(&[&[u8]], usize) -> io::Result<()>;
+
 impl NewFiles<'_> {
-    pub(super) fn of(store: &Checkpoint) -> NewFiles<'_> {
-        NewFiles { store, files: Vec::new(), moves: Moves::default() }
+    pub(super) fn of(store: &Checkpoint, compression: Option<Compression>) -> NewFiles<'_> {
+        NewFiles { store, files: Vec::new(), moves: Moves::default(), compression, saved_bytes: 0 }
     }
 }
 
-/// Returns the bytes that a block takes in a new file.
+/// Returns the bytes that a block takes in a new file at most: those without compression.
 pub(super) fn stored_len(block: &CheckpointBlock<'_>) -> u64 {
     block.encoded_len() as u64 + block.value_bytes()
 }
@@ -94,11 +103,14 @@ impl<D: Disk> CheckpointFiles<D> {
         let [_, name, _] = UNFINISHED;
         self.draw_on_reserve(0, purpose);
         let mut writer = CheckedWriter::new(self.disk.create(name)?);
-        let mut write = |parts: &[&[u8]]| {
-            let len = parts.iter().map(|part| part.len()).sum();
+        let mut write = |parts: &[&[u8]], saved: usize| {
+            let len: usize = parts.iter().map(|part| part.len()).sum();
             self.draw_on_reserve((writer.buffered() + len) as u64, purpose);
             parts.iter().try_for_each(|part| writer.write(part))?;
-            pace(len).map(|is_behind| is_behind.then(|| writer.hurry()))
+            if pace(len + saved)? {
+                writer.hurry();
+            }
+            io::Result::Ok(())
         };
         let (mut file, mut encoded) = (DataFile::default(), Vec::new());
         let has_values = blocks.iter().any(|block| block.value_bytes() > 0);
@@ -110,26 +122,66 @@ impl<D: Disk> CheckpointFiles<D> {
             if !block.is_intact() {
                 return Ok(Some(Abort::MemoryChanged));
             }
-            write(&[&encoded[start..]])?;
+            write(&[&encoded[start..]], 0)?;
             file.blocks.push(block.number());
             file.reachable.push(block.reachable());
-        }
-        for block in blocks.iter().filter(|block| block.value_bytes() > 0) {
-            match values_of(block, purpose, &mut file.lost)? {
-                Ok(values) => write(&Vec::from_iter(values.iter().map(|value| &value[..])))?,
-                Err(abort) => return Ok(Some(abort)),
-            };
         }
         if has_values {
             (file.blocks_len, file.blocks_digest) =
                 (encoded.len() as u64, digest_of_blocks(&encoded));
+            if let Some(abort) =
+                write_values(blocks, &mut file, (purpose, new.compression), &mut write)?
+            {
+                return Ok(Some(abort));
+            }
         }
         ContentId { digest: file.digest, len: file.len } = writer.finish()?;
+        // Converting values that do not compress yields the same file, and replaces its only copy.
+        let mut kept = self.kept.iter().flat_map(|kept| &kept.files);
+        if purpose == Purpose::Reclaim && kept.any(|kept| kept.digest == file.digest) {
+            check_file(&self.disk, name, &mut Vec::new())?;
+        }
         self.disk.rename(name, &data_name(file.digest))?;
         self.add_moves(new, &file, &encoded)?;
         new.files.push(file);
         Ok(None)
     }
+}
+
+/// Writes the separate values of a file's blocks, compressed if that makes the file shorter.
+fn write_values(
+    blocks: &[CheckpointBlock<'_>],
+    file: &mut DataFile,
+    (purpose, compression): (Purpose, Option<Compression>),
+    write: Write<'_>,
+) -> io::Result<Option<Abort>> {
+    let blocks = Vec::from_iter(blocks.iter().copied().filter(|block| block.value_bytes() > 0));
+    let bytes = blocks.iter().map(CheckpointBlock::value_bytes).sum();
+    let worthwhile = compression.filter(|it| bytes > it.sector_bytes);
+    if let Some(mut compressor) =
+        worthwhile.and_then(|it| Compressor::new(it, &samples(&blocks), bytes))
+    {
+        let mut lost = Vec::new();
+        for block in &blocks {
+            match values_of(block, purpose, &mut lost)? {
+                // The saved bytes count, so that compressing is spread over time as writing is.
+                Ok(values) => write(&[], compressor.add(&values))?,
+                Err(abort) => return Ok(Some(abort)),
+            }
+        }
+        if let Some((place, parts)) = compressor.finish(file.blocks_len) {
+            (file.compressed, file.lost) = (Some(describe(place, bytes)), lost);
+            return parts.iter().try_for_each(|part| write(&[part], 0)).map(|()| None);
+        }
+    }
+    file.is_incompressible = compression.is_some();
+    for block in &blocks {
+        match values_of(block, purpose, &mut file.lost)? {
+            Ok(values) => write(&Vec::from_iter(values.iter().map(|value| &value[..])), 0)?,
+            Err(abort) => return Ok(Some(abort)),
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the separate values of a block, with zeros for those that it adds to `lost`.

@@ -1,5 +1,6 @@
 //! Looking at checkpoints without changing them, damaged or not.
 
+use crate::checkpoint::files::compression::plain_len;
 use crate::checkpoint::files::manifest;
 use crate::checkpoint::files::names::data_name;
 use crate::checkpoint::files::reading::{check_file, newest_readable_manifest};
@@ -126,6 +127,7 @@ fn of_data_file(name: &str, file: &DataFile) -> Finding {
         ("file", Fact::Text(name.to_owned())),
         ("bytes", Fact::Number(file.len)),
         ("blocks", Fact::Number(file.blocks.len() as u64)),
+        ("uncompressed_bytes", Fact::Number(plain_len(file))),
     ];
     Finding { what: "data", facts }
 }

@@ -1,6 +1,9 @@
 //! The files of checkpoints, beside the log.
 
 mod block_files;
+pub(crate) mod compression;
+#[cfg(test)]
+mod compression_tests;
 mod copies;
 #[cfg(test)]
 mod crash_tests;
@@ -25,6 +28,7 @@ pub use names::is_checkpoint_file;
 
 use crate::checkpoint::digests::{Divergence, Verdict};
 use crate::checkpoint::files::block_files::Purpose;
+use crate::checkpoint::files::compression::plain_len;
 use crate::checkpoint::files::incoming::Incoming;
 use crate::checkpoint::files::loader::load;
 use crate::checkpoint::files::names::{
@@ -39,6 +43,7 @@ use raft::{Index, LogBase};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use store::Compression;
 use wal::{CheckedWriter, Disk, is_damage, read_checked_file};
 use wire::checkpoint::Manifest;
 
@@ -50,8 +55,9 @@ pub struct CheckpointFiles<D: Disk> {
     disk: D,
     /// The id of the cluster: another one's checkpoints are of no use.
     cluster: u64,
-    /// Length from which on a data file takes no further block, in bytes: the same at all members.
+    /// Length from which on a data file takes no further block, in uncompressed bytes: the same at all members.
     file_bytes: u64,
+    compression: Option<Compression>,
     /// The checkpoints that are kept, oldest first.
     kept: Vec<Manifest>,
     /// The data files of each checkpoint that a peer is receiving.
@@ -129,6 +135,7 @@ impl<D: Disk> CheckpointFiles<D> {
             disk,
             cluster,
             file_bytes,
+            compression: Some(Compression::default()),
             kept,
             pinned: BTreeMap::new(),
             incoming: None,
@@ -166,6 +173,11 @@ impl<D: Disk> CheckpointFiles<D> {
         Ok((files, restored, warnings))
     }
 
+    /// Sets how new files are compressed, if at all. Tests stand in for other releases with it.
+    pub fn set_compression(&mut self, compression: Option<Compression>) {
+        self.compression = compression;
+    }
+
     /// Returns the cache of the values in these files.
     pub(crate) fn cache(&self) -> &Arc<store::Cache> {
         &self.values.cache
@@ -190,10 +202,10 @@ impl<D: Disk> CheckpointFiles<D> {
         self.end_obsolete()
     }
 
-    /// Returns the bytes of the data files of the kept checkpoints.
+    /// Returns the uncompressed bytes of the data files of the kept checkpoints.
     pub(crate) fn data_bytes(&self) -> u64 {
         let files = self.kept.iter().flat_map(|manifest| &manifest.files);
-        let lens: BTreeMap<u64, u64> = files.map(|file| (file.digest, file.len)).collect();
+        let lens: BTreeMap<u64, u64> = files.map(|file| (file.digest, plain_len(file))).collect();
         lens.into_values().fold(0, u64::saturating_add)
     }
 

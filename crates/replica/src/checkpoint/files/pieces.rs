@@ -1,16 +1,21 @@
 //! Checkpoint files as pieces: reading them for another member, and
 //! completing a checkpoint with them.
+//!
+//! Members that compress differently have *twins*: files with equal blocks and values, and different
+//! digests. A twin replaces a corrupt file that no source has.
 
 use crate::checkpoint::files::incoming::CHUNK_BYTES_MAX;
 use crate::checkpoint::files::manifest;
 use crate::checkpoint::files::names::{ARRIVING, OBSOLETE, OUTVOTED, SET_ASIDE, data_name};
 use crate::checkpoint::files::reading::check_file;
-use crate::checkpoint::files::value_files::check_blocks;
+use crate::checkpoint::files::value_files::{check_blocks, stored_versions};
 use crate::disk::pieces::source::{Report, Source};
+use crate::state::feature_level::FeatureLevel;
 use prost::Message as _;
 use raft::{Index, LogBase};
 use std::collections::BTreeMap;
 use std::io;
+use store::Purpose;
 use wal::{
     CheckedWriter, ContentId, Disk, DiskFile, MemoryDisk, read_checked_file, read_checked_part,
 };
@@ -89,18 +94,29 @@ pub(crate) struct DataFileFetcher<'a, D: Disk> {
     sources: &'a [Source<'a>],
     /// Whether each data file that was examined is now intact in the directory.
     is_intact: BTreeMap<u64, bool>,
+    /// The twins that were fetched, by the digest of the file that each replaces.
+    twins: BTreeMap<u64, DataFile>,
+    /// The sources' files with separate values, by the digests of their blocks and their own, once
+    /// a twin was needed.
+    offered: Option<BTreeMap<(u64, u64), DataFile>>,
     /// Whether a file is also fetched if only its separate values are corrupt.
     checks_values: bool,
 }
 
 impl<'a, D: Disk> DataFileFetcher<'a, D> {
     pub(crate) fn new(disk: &'a D, sources: &'a [Source<'a>], checks_values: bool) -> Self {
-        DataFileFetcher { disk, sources, is_intact: BTreeMap::new(), checks_values }
+        let (is_intact, twins, offered) = Default::default();
+        DataFileFetcher { disk, sources, is_intact, twins, offered, checks_values }
     }
 
     /// Fetches the corrupt and missing data files of a checkpoint, durably. Returns whether it is
     /// complete. Continues after a file that no source has, because other sources may come later.
-    pub(crate) fn complete(&mut self, manifest: &Manifest, report: Report<'_>) -> io::Result<bool> {
+    /// The manifest then names the twins in place of their files.
+    pub(crate) fn complete(
+        &mut self,
+        manifest: &mut Manifest,
+        report: Report<'_>,
+    ) -> io::Result<bool> {
         let mut buffer = Vec::new();
         for file in &manifest.files {
             if !self.is_intact.contains_key(&file.digest) {
@@ -109,27 +125,48 @@ impl<'a, D: Disk> DataFileFetcher<'a, D> {
                     && (file.blocks_len == 0
                         || !self.checks_values
                         || check_file(self.disk, &data_name(file.digest), &mut buffer).is_ok());
-                let is_intact = is_whole || self.fetch(file, report)? || is_usable;
-                self.is_intact.insert(file.digest, is_intact);
+                let is_whole = is_whole || self.fetch(file, report)?;
+                if !is_whole {
+                    self.fetch_twin(file, manifest.cluster_id, report)?;
+                }
+                self.is_intact.insert(file.digest, is_whole || is_usable);
             }
         }
         // Values that this member has lost may be intact in a source's copy of their old file.
         for origin in manifest::origins(manifest) {
             if self.checks_values
                 && check_file(self.disk, &data_name(origin.digest), &mut buffer).is_err()
+                && !self.fetch(origin, report)?
             {
-                self.fetch(origin, report)?;
+                self.fetch_twin(origin, manifest.cluster_id, report)?;
             }
         }
+        let level = FeatureLevel(manifest.feature_level);
+        self.name_twins(&mut manifest.files, level);
+        manifest.store.iter_mut().for_each(|store| self.name_twins(&mut store.origins, level));
         Ok(manifest.files.iter().all(|file| self.is_intact[&file.digest]))
+    }
+
+    /// Does the same for one of the directory's manifests, and rewrites that if it names twins.
+    pub(crate) fn complete_own(&mut self, own: &Manifest, report: Report<'_>) -> io::Result<bool> {
+        let mut manifest = own.clone();
+        let is_complete = self.complete(&mut manifest, report)?;
+        if manifest != *own {
+            self.store_manifest(&manifest, report)?;
+        }
+        Ok(is_complete)
     }
 
     /// Stores another member's manifest, durably. Its checkpoint must be [complete](Self::complete).
     pub(crate) fn adopt(&self, manifest: Manifest, report: Report<'_>) -> io::Result<()> {
+        self.store_manifest(&Manifest { is_received: true, ..manifest }, report)
+    }
+
+    fn store_manifest(&self, manifest: &Manifest, report: Report<'_>) -> io::Result<()> {
         let name = manifest::name(Index(manifest.index));
         // A file from an interrupted transfer may have a name that is not durable yet.
         self.disk.sync_directory()?;
-        self.store(&name, &Manifest { is_received: true, ..manifest }.encode_to_vec())?;
+        self.store(&name, &manifest.encode_to_vec())?;
         report(name);
         Ok(())
     }
@@ -146,6 +183,43 @@ impl<'a, D: Disk> DataFileFetcher<'a, D> {
         Ok(true)
     }
 
+    /// Fetches a twin of a file, if a source has one with all values.
+    fn fetch_twin(&mut self, file: &DataFile, cluster: u64, report: Report<'_>) -> io::Result<()> {
+        if file.blocks_len == 0 {
+            return Ok(());
+        }
+        let offered = self.offered.get_or_insert_with(|| value_files_of(self.sources, cluster));
+        let alike = offered.range((file.blocks_digest, 0)..=(file.blocks_digest, u64::MAX));
+        let twins =
+            alike.map(|it| it.1).filter(|it| it.digest != file.digest && it.lost.is_empty());
+        for twin in Vec::from_iter(twins.cloned()) {
+            let is_here = check_file(self.disk, &data_name(twin.digest), &mut Vec::new()).is_ok();
+            // A manifest does not list the lost values that its own store no longer needs.
+            if (is_here || self.fetch(&twin, report)?)
+                && let Ok(all) =
+                    stored_versions(self.disk, &twin, &vec![u64::MAX; file.blocks.len()])
+                && all.iter().all(|(value, _)| value.read(Purpose::Rewrite).is_ok())
+            {
+                self.is_intact.insert(twin.digest, true);
+                self.twins.insert(file.digest, twin);
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces files and origins by their twins, as far as a manifest of this level may name those.
+    fn name_twins(&self, files: &mut [DataFile], level: FeatureLevel) {
+        for file in files {
+            self.name_twins(&mut file.origins, level);
+            if let Some(twin) = self.twins.get(&file.digest)
+                && (twin.compressed.is_none() || level >= FeatureLevel::COMPRESSED_VALUES)
+            {
+                *file = DataFile { reachable: std::mem::take(&mut file.reachable), ..twin.clone() };
+            }
+        }
+    }
+
     fn store(&self, name: &str, content: &[u8]) -> io::Result<()> {
         let mut writer = CheckedWriter::new(self.disk.create(ARRIVING)?);
         writer.write(content)?;
@@ -153,6 +227,20 @@ impl<'a, D: Disk> DataFileFetcher<'a, D> {
         self.disk.rename(ARRIVING, name)?;
         self.disk.sync_directory()
     }
+}
+
+/// Lists the files with separate values in all checkpoints of the sources.
+fn value_files_of(sources: &[Source<'_>], cluster: u64) -> BTreeMap<(u64, u64), DataFile> {
+    let mut all = BTreeMap::new();
+    for source in sources {
+        for index in source(&PieceRequest::default()).unwrap_or_default().checkpoints {
+            let Some(offered) = Candidate::fetch(*source, cluster, index) else { continue };
+            for file in offered.manifest.files.into_iter().filter(|file| file.blocks_len > 0) {
+                all.insert((file.blocks_digest, file.digest), file);
+            }
+        }
+    }
+    all
 }
 
 /// Fetches a file and verifies its checksums. Each chunk comes from the first source that has it

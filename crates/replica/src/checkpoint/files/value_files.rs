@@ -1,5 +1,6 @@
 //! The data files that have separate values, as the store reads them.
 
+use crate::checkpoint::files::compression::value_section;
 use crate::checkpoint::files::names::data_name;
 use crate::checkpoint::files::reading::{check_file, read_data_file, read_unless_removed};
 use crate::checkpoint::files::{damaged, in_file};
@@ -48,7 +49,7 @@ impl<D: Disk> ValueFiles<D> {
         });
         handle.is_discarded.store(false, Ordering::SeqCst);
         *known = Arc::downgrade(&handle);
-        Some(ValueSection { file: handle, range: offset..file.len, lost: file.lost.clone() })
+        Some(value_section(file, (handle, offset), &self.cache))
     }
 
     /// Decides about the files that only views refer to. If it `spares` them, it adds them to the

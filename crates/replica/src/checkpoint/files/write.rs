@@ -2,6 +2,7 @@
 
 use crate::checkpoint::digests::{Divergence, StateDigest, Verdict};
 use crate::checkpoint::files::block_files::{Abort, NewFiles, Purpose, stored_len};
+use crate::checkpoint::files::compression::plain_len;
 use crate::checkpoint::files::file_check::{check_data_file, content_id};
 use crate::checkpoint::files::names::data_name;
 use crate::checkpoint::files::reading::check_file;
@@ -14,7 +15,7 @@ use prost::Message as _;
 use raft::Position;
 use std::collections::BTreeSet;
 use std::io;
-use store::{Checkpoint, CheckpointBlock, SWEEP_BYTES};
+use store::{Checkpoint, CheckpointBlock, Compression, SWEEP_BYTES};
 use wal::{Disk, is_damage};
 use wire::checkpoint::{DataFile, Manifest};
 
@@ -93,7 +94,7 @@ impl<D: Disk> CheckpointFiles<D> {
             ));
         }
         let digest = store.digest_of(blocks.iter().map(|(_, block)| *block));
-        let mut new = NewFiles::of(&store);
+        let mut new = NewFiles::of(&store, self.compression_at(cluster.feature_level));
         blocks.iter().for_each(|(_, block)| new.moves.add_if_emptied(block, self.cache()));
         let can_free_more = self.place(&mut blocks, &mut new, occasion, pace)?;
         let (kept, repairs) = (new.files.len(), purpose == Purpose::Repair);
@@ -146,6 +147,10 @@ impl<D: Disk> CheckpointFiles<D> {
         Ok(CheckpointEvent::Written(written, digest))
     }
 
+    fn compression_at(&self, level: FeatureLevel) -> Option<Compression> {
+        self.compression.filter(|_| level >= FeatureLevel::COMPRESSED_VALUES)
+    }
+
     /// Writes the blocks that are not kept in their files.
     fn write_placed(
         &self,
@@ -155,7 +160,13 @@ impl<D: Disk> CheckpointFiles<D> {
         pace: Pace<'_>,
     ) -> io::Result<Option<Abort>> {
         blocks.retain(|(place, _)| *place != Place::Kept);
-        self.check_space(blocks.iter().map(|(_, block)| stored_len(block)).sum(), purpose)?;
+        // New values count in full, because they may not compress. A restore has no log yet that
+        // needs the space, so it may try whether they do.
+        let is_restore = self.log_check.is_none() && self.kept.is_empty();
+        if !is_restore || new.compression.is_none() {
+            let bytes: u64 = blocks.iter().map(|(_, block)| stored_len(block)).sum();
+            self.check_space(bytes.saturating_sub(new.saved_bytes), purpose)?;
+        }
         blocks.sort_by_key(|(place, _)| *place);
         let kept = new.files.len();
         for together in blocks.chunk_by(|(one, _), (other, _)| one == other) {
@@ -235,7 +246,10 @@ impl<D: Disk> CheckpointFiles<D> {
         for file in before {
             let of_file = find_blocks(file, blocks);
             let needed = of_file.iter().flatten().map(|at| stored_len(&blocks[*at].1));
-            uses.push(FileUse { len: file.len, needed: needed.sum() });
+            let is_old =
+                file.blocks_len > 0 && file.compressed.is_none() && !file.is_incompressible;
+            let is_convertible = is_old && new.compression.is_some();
+            uses.push(FileUse { len: plain_len(file), needed: needed.sum(), is_convertible });
             found.push(of_file);
             pace(0)?;
         }
@@ -243,7 +257,7 @@ impl<D: Disk> CheckpointFiles<D> {
         let added = all.saturating_sub(uses.iter().map(|file| file.needed).sum());
         let mut bytes_max = self.usable_bytes(purpose).saturating_sub(added);
         if before.iter().any(|file| file.blocks_len > 0) {
-            let longest = before.iter().map(|file| file.len).fold(self.file_bytes, u64::max);
+            let longest = before.iter().map(plain_len).fold(self.file_bytes, u64::max);
             bytes_max = bytes_max.min(longest.max(REWRITTEN_FILES_MAX * self.file_bytes));
         }
         let sparse = sparse_files(purpose, &uses, bytes_max);
@@ -267,6 +281,9 @@ impl<D: Disk> CheckpointFiles<D> {
             } else {
                 Place::Merged
             };
+            if !is_kept {
+                new.saved_bytes += uses[nth].needed.saturating_sub(file.len);
+            }
             found.iter().flatten().for_each(|at| blocks[*at].0 = place);
             pace(0)?;
         }
@@ -352,11 +369,14 @@ fn usable_part(free_bytes: u64) -> u64 {
     free_bytes - free_bytes / 8
 }
 
-/// The bytes of a data file, and how many of them are still needed.
+/// The bytes of a data file, and how many of them are still needed. Both are uncompressed, so that
+/// members rewrite the same files however they compress.
 #[derive(Clone, Copy)]
 struct FileUse {
     len: u64,
     needed: u64,
+    /// Whether the file is from before compression, which is allowed now.
+    is_convertible: bool,
 }
 
 /// Returns the files that are to be written anew: those of which less than a quarter is needed, and the sparsest of the others
@@ -364,7 +384,7 @@ struct FileUse {
 ///
 /// Where keys are overwritten at random the first rule suffices, and each byte is written 4/3 times; with a half in its place it
 /// would be twice. The second one bounds the room whatever is overwritten. To free space, every file with
-/// a [worthwhile part](WORTHWHILE_PART) is rewritten.
+/// a [worthwhile part](WORTHWHILE_PART) is rewritten, and every convertible one.
 ///
 /// The needed parts of these files have at most `bytes_max`, because the old files go only afterwards.
 fn sparse_files(purpose: Purpose, files: &[FileUse], mut bytes_max: u64) -> BTreeSet<usize> {
@@ -375,8 +395,8 @@ fn sparse_files(purpose: Purpose, files: &[FileUse], mut bytes_max: u64) -> BTre
     sparsest.sort_by_key(|(_, file)| 1024 * file.needed / file.len.max(1));
     let mut sparse = BTreeSet::new();
     for (nth, file) in sparsest {
-        let is_worthwhile =
-            purpose == Purpose::Reclaim && dead_of(file) > file.len / WORTHWHILE_PART;
+        let is_worthwhile = purpose == Purpose::Reclaim
+            && (file.is_convertible || dead_of(file) > file.len / WORTHWHILE_PART);
         if (is_worthwhile || 4 * file.needed < file.len || dead > needed)
             && file.needed <= bytes_max
         {
@@ -397,7 +417,7 @@ mod tests {
         let sparse = |needed: [u64; 4]| {
             Vec::from_iter(sparse_files(
                 Purpose::Ordinary,
-                &needed.map(|needed| FileUse { len: 100, needed }),
+                &needed.map(|needed| FileUse { len: 100, needed, is_convertible: false }),
                 u64::MAX,
             ))
         };
@@ -408,13 +428,15 @@ mod tests {
 
     #[test]
     fn freeing_space_rewrites_every_file_with_a_worthwhile_dead_part() {
-        let files = [60, 90, 97, 100].map(|needed| FileUse { len: 100, needed });
+        let files =
+            [60, 90, 97, 100].map(|needed| FileUse { len: 100, needed, is_convertible: false });
         assert_eq!(sparse_files(Purpose::Reclaim, &files, u64::MAX), [0, 1].into());
     }
 
     #[test]
     fn sparsest_files_are_rewritten_as_far_as_there_is_space() {
-        let files = [20, 0, 10, 15].map(|needed| FileUse { len: 100, needed });
+        let files =
+            [20, 0, 10, 15].map(|needed| FileUse { len: 100, needed, is_convertible: false });
         let sparse = |bytes_max| Vec::from_iter(sparse_files(Purpose::Ordinary, &files, bytes_max));
         assert_eq!([0, 24, 25].map(sparse), [vec![1], vec![1, 2], vec![1, 2, 3]]);
     }

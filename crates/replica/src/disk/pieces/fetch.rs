@@ -47,7 +47,7 @@ pub(super) fn fetch_pieces<D: Disk>(
     let own_checkpoints = Candidate::read_own(disk, identity.cluster).map_err(of_files)?;
     let mut complete = Position::ORIGIN;
     for checkpoint in &own_checkpoints {
-        if files.complete(&checkpoint.manifest, report).map_err(of_files)? {
+        if files.complete_own(&checkpoint.manifest, report).map_err(of_files)? {
             complete = checkpoint.base.position;
             break;
         }
@@ -62,11 +62,11 @@ pub(super) fn fetch_pieces<D: Disk>(
     // Another member's checkpoint may cover what is still corrupt.
     let committed = CommittedMark::read(disk, &own_checkpoints)?;
     for (index, source) in offered_after(complete, &sources) {
-        let Some(offered) = Candidate::fetch(source, identity.cluster, index) else { continue };
+        let Some(mut offered) = Candidate::fetch(source, identity.cluster, index) else { continue };
         if is_of_same_history(&offered, identity, &own_checkpoints)
             && !committed.is_contradicted_by(&offered.base.lineage, offered.base.position.index)
             && can_start_from(&offered, disk, &own_checkpoints)?
-            && files.complete(&offered.manifest, report).map_err(of_files)?
+            && files.complete(&mut offered.manifest, report).map_err(of_files)?
         {
             files.adopt(offered.manifest, report).map_err(of_files)?;
             return Ok(Fetched { checkpoint: offered.base.position, batches });

@@ -196,6 +196,8 @@ impl Cluster {
             started = Storage::start_over(slot.disk.clone(), identity, options, draw);
         }
         let life = slot.life.insert(MemoryMember::new(config, started.unwrap()));
+        // These tests fill disks with values of one letter, and corrupt them by their offsets.
+        life.checkpoints.set_compression(None);
         let mut outbox = Outbox::default();
         life.replica.handle([], &mut outbox);
         assert!(outbox.peers.is_empty() && outbox.persists.is_empty());

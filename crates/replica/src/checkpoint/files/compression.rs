@@ -1,0 +1,60 @@
+//! The compressed values of a data file, as its manifest describes them.
+
+use bytes::Bytes;
+use std::sync::Arc;
+use store::{
+    Cache, CheckpointBlock, CompressedFile, HeaderPlace, Purpose, Stub, ValueFile, ValueSection,
+};
+use wire::checkpoint::{CompressedValues, DataFile};
+
+/// The sixteenths of a file from which samples are taken. Every prefix is spread over the file.
+const SAMPLED: [usize; 16] = [8, 0, 12, 4, 14, 6, 10, 2, 15, 7, 11, 3, 13, 5, 9, 1];
+/// Bytes after which no further sample is read.
+const SAMPLED_BYTES_MAX: usize = 1 << 20;
+
+/// Returns the length that a file would have without compression, which is equal at all members.
+pub(super) fn plain_len(file: &DataFile) -> u64 {
+    file.compressed.map_or(file.len, |it| file.blocks_len.saturating_add(it.plain_len))
+}
+
+/// Returns the separate values of a file, which `stored` has from the offset `start` on.
+pub(crate) fn value_section(
+    file: &DataFile,
+    (stored, start): (Arc<dyn ValueFile>, u64),
+    cache: &Arc<Cache>,
+) -> ValueSection {
+    let (lost, len) = (file.lost.clone(), plain_len(file).saturating_sub(file.blocks_len));
+    let Some(compressed) = file.compressed else {
+        return ValueSection { file: stored, range: start..start + len, lost };
+    };
+    let place = HeaderPlace {
+        offsets: [compressed.header_offset, compressed.copy_offset],
+        stub: Stub { len: compressed.header_len, crc: compressed.header_crc },
+    };
+    let file = Arc::new(CompressedFile::new(stored, start, place, cache));
+    ValueSection { file, range: 0..len, lost }
+}
+
+/// Returns the manifest's description of `plain_len` bytes of values.
+pub(super) fn describe(place: HeaderPlace, plain_len: u64) -> CompressedValues {
+    let ([header_offset, copy_offset], Stub { len, crc }) = (place.offsets, place.stub);
+    CompressedValues { plain_len, header_offset, copy_offset, header_len: len, header_crc: crc }
+}
+
+/// Reads some values of these blocks. An unreadable one is zeros, as in the file.
+pub(super) fn samples(blocks: &[CheckpointBlock<'_>]) -> Vec<Bytes> {
+    let (mut samples, mut taken, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for nth in SAMPLED.map(|part| part * blocks.len() / SAMPLED.len()) {
+        // The value that has filled a block tends to be of the kind that has most of the bytes.
+        if bytes < SAMPLED_BYTES_MAX
+            && !taken.contains(&nth)
+            && let Some(value) = blocks.get(nth).and_then(|block| block.values().pop())
+        {
+            let len = value.stub.len as usize;
+            samples.push(value.read(Purpose::Rewrite).unwrap_or_else(|_| vec![0; len].into()));
+            taken.push(nth);
+            bytes += len;
+        }
+    }
+    samples
+}

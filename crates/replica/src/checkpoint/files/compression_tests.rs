@@ -1,0 +1,140 @@
+//! Checkpoints with compressed values, at members without peers or logs.
+
+use super::*;
+use crate::checkpoint::files::pieces::DataFileFetcher;
+use crate::disk::pieces::serve_pieces;
+use crate::disk::pieces::source::Source;
+use crate::state::cluster::ClusterState;
+use crate::state::feature_level::FeatureLevel;
+use crate::state::frozen::FrozenState;
+use raft::{Position, Term};
+use splitmix64::SplitMix64;
+use store::{Command, Put, Store};
+use wal::MemoryDisk;
+use wire::checkpoint::DataFile;
+
+/// Two blocks, which take a file each.
+const KEYS: u64 = 128;
+const OLD: FeatureLevel = FeatureLevel::FAST_PATHS;
+const NEW: FeatureLevel = FeatureLevel::COMPRESSED_VALUES;
+
+type Files = CheckpointFiles<MemoryDisk>;
+
+fn noise(key: u64) -> Vec<u8> {
+    SplitMix64::new(key).bytes(2000)
+}
+
+fn text(key: u64) -> Vec<u8> {
+    [&noise(key)[..200], &[b'.'; 1800]].concat()
+}
+
+fn open(disk: &MemoryDisk) -> (Files, Option<RestoredState>) {
+    let (files, restored, _) = Files::open(disk.clone(), 0, 100_000, &mut |_, _| {}).unwrap();
+    (files, restored)
+}
+
+fn frozen(store: &Store, feature_level: FeatureLevel) -> FrozenState {
+    FrozenState {
+        base: LogBase { position: Position::new(Term(1), Index(1)), ..LogBase::default() },
+        cluster: ClusterState { feature_level, ..ClusterState::new(Vec::new()) }.into(),
+        is_beyond_log: false,
+        store: store.freeze(),
+        schedule: Default::default(),
+    }
+}
+
+/// Returns the bytes of the data files that the work has written.
+fn write(files: &mut Files, work: CheckpointWork) -> u64 {
+    match files.carry_out(work, &mut |_| Ok(false)) {
+        Ok(Some(CheckpointEvent::Written(written, _))) => written.bytes,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn member(value: fn(u64) -> Vec<u8>, level: FeatureLevel, compression: Compression) -> Files {
+    let (mut store, mut files) = (Store::new(), open(&MemoryDisk::default()).0);
+    for key in 0..KEYS {
+        let (key, value) = (key.to_string().into(), value(key).into());
+        store.apply(&Command::Put(Put { key, value, ..Put::default() })).unwrap();
+    }
+    files.set_compression(Some(compression));
+    write(&mut files, CheckpointWork::Write(frozen(&store, level), Vec::new()));
+    files
+}
+
+/// Starts from a disk. Returns the numbers of unreadable values and of files reported as corrupt.
+fn faults(disk: &MemoryDisk, value: fn(u64) -> Vec<u8>) -> (usize, usize) {
+    let view = open(disk).1.unwrap().state.view();
+    let is_unreadable = |key: &u64| {
+        let range = store::Range { key: key.to_string().into(), ..Default::default() };
+        let found = view.range(&range).unwrap().kvs.remove(0).value.read(store::Purpose::Get);
+        found.inspect(|found| assert!(*found == value(*key))).is_err()
+    };
+    ((0..KEYS).filter(is_unreadable).count(), view.cache().take_corruption().count())
+}
+
+fn destroy_sector(disk: &MemoryDisk, file: &DataFile, offset: u64) {
+    let name = data_name(file.digest);
+    let mut bytes = disk.take(&name).unwrap();
+    bytes[offset as usize / 4096 * 4096..][..4096].fill(0xa5);
+    disk.put(&name, bytes);
+}
+
+#[test]
+fn defragmenting_converts_old_files_once_and_leaves_random_values_as_they_are() {
+    for (value, compresses) in [(text as fn(u64) -> Vec<u8>, true), (noise, false)] {
+        let disk = member(value, OLD, Compression::default()).disk;
+        let (names, (mut files, restored)) = (disk.names().unwrap(), open(&disk));
+        let state = restored.unwrap().state;
+        let written = [OLD, NEW, NEW].map(|level| {
+            write(&mut files, CheckpointWork::Reclaim(frozen(state.store(), level), Vec::new()))
+        });
+        assert!(matches!(written, [0, bytes, 0] if bytes > 0), "{written:?}");
+        assert_eq!(written[1] < KEYS * 500, compresses, "{written:?}");
+        assert_eq!(disk.names().unwrap() != names, compresses);
+        assert_eq!(faults(&disk, value), (0, 0));
+    }
+}
+
+#[test]
+fn bad_sector_in_a_header_costs_only_the_values_in_that_sector() {
+    let files = member(text, NEW, Compression::default());
+    let file = &files.kept[0].files[0];
+    let compressed = file.compressed.unwrap();
+    let after_loss = |offsets: &[u64]| {
+        let disk = files.disk.copy();
+        offsets.iter().for_each(|offset| destroy_sector(&disk, file, file.blocks_len + offset));
+        faults(&disk, text)
+    };
+    assert!(matches!(after_loss(&[compressed.header_offset]), (0..=20, 1)));
+    assert_eq!(after_loss(&[compressed.copy_offset]), (0, 0));
+    assert_eq!(after_loss(&[compressed.header_offset, compressed.copy_offset]), (64, 1));
+}
+
+#[test]
+fn repair_needs_space_only_for_the_compressed_file() {
+    let disk = member(text, NEW, Compression::default()).disk;
+    let (mut files, restored) = open(&disk);
+    let file = &files.kept[0].files[0];
+    destroy_sector(&disk, file, file.len - 1);
+    disk.set_capacity(Some(disk.len() + 64_000));
+    let state = frozen(restored.unwrap().state.store(), NEW);
+    assert!(write(&mut files, CheckpointWork::Repair(state, String::new(), [].into())) > 0);
+}
+
+#[test]
+fn members_with_different_compressors_replace_each_others_corrupt_files() {
+    let other = Compression { level: -5, sector_bytes: 512 };
+    let [own, other] = [Compression::default(), other].map(|it| member(text, NEW, it));
+    let (mut manifest, of_other) = (own.kept[0].clone(), &other.kept[0]);
+    assert_eq!(manifest.store, of_other.store);
+    assert_ne!(manifest.files[0].digest, of_other.files[0].digest);
+    destroy_sector(&own.disk, &manifest.files[0], 0);
+    destroy_sector(&other.disk, &of_other.files[1], 0);
+    let sources: [Source<'_>; 1] = [&|request| Some(serve_pieces(&other.disk, None, request))];
+    let mut fetcher = DataFileFetcher::new(&own.disk, &sources, false);
+    assert!(fetcher.complete_own(&manifest, &mut drop).unwrap());
+    manifest.files[0] = of_other.files[0].clone();
+    assert_eq!(open(&own.disk).0.kept, [manifest]);
+    assert_eq!(faults(&own.disk, text), (0, 0));
+}
