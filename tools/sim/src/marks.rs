@@ -113,6 +113,10 @@ pub enum Mark {
     CheckpointMisfits,
     /// A value that was evicted, or never cached, is read from its file.
     ValueReadFromDisk,
+    /// A member reads a compressed file, in a cluster whose members compress differently.
+    CompressedValueRead,
+    /// A member starts with a corrupt header of compressed values.
+    CompressedHeaderCorrupt,
     /// A peer supplies a value whose local copy is corrupt.
     ValueFetched,
     /// A checkpoint lacks a value that no member could supply.
@@ -281,7 +285,7 @@ pub enum Mark {
 
 impl Mark {
     /// All marks. Every one of them is required of a set of runs.
-    pub const ALL: [Mark; 137] = [
+    pub const ALL: [Mark; 139] = [
         Mark::OldTail,
         Mark::Conflict,
         Mark::LongConflict,
@@ -337,6 +341,8 @@ impl Mark {
         Mark::SpaceReclaimed,
         Mark::CheckpointMisfits,
         Mark::ValueReadFromDisk,
+        Mark::CompressedValueRead,
+        Mark::CompressedHeaderCorrupt,
         Mark::ValueFetched,
         Mark::ValueLost,
         Mark::AllDisksSlow,

@@ -50,6 +50,11 @@ impl Rng {
         Rng(fork.next())
     }
 
+    /// Draws bytes that do not compress.
+    pub fn bytes(&mut self, len: usize) -> Vec<u8> {
+        SplitMix64::new(self.next()).bytes(len)
+    }
+
     /// Draws the next number.
     #[allow(clippy::should_implement_trait, reason = "it never ends")]
     pub fn next(&mut self) -> u64 {

@@ -73,6 +73,8 @@ pub struct MemberSettings {
     pub cost_limits: CostLimits,
     /// Whether most values are separate, and each process draws a cache that holds few or none.
     pub has_small_caches: bool,
+    /// Whether each process compresses values in its own way, as releases may.
+    pub compress_differently: bool,
     /// Members refuse connections to logs that do not count. That spares members much; all promises
     /// must hold without it.
     pub checks_handshakes: bool,
@@ -273,6 +275,7 @@ impl MemberSettings {
             request_ticks_max: election_ticks * rng.pick(&[3, 8]),
             cost_limits: CostLimits::default(),
             has_small_caches: false,
+            compress_differently: false,
             checks_handshakes: rng.one_in(2),
         }
     }
@@ -282,6 +285,7 @@ impl MemberSettings {
         if self.has_small_caches {
             self.cost_limits.separate_bytes_min = Some(rng.pick(&[1, 4, 16, 64]));
         }
+        self.compress_differently = rng.fork(1).one_in(2);
         self
     }
 

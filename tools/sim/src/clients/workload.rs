@@ -320,6 +320,10 @@ impl Clients {
         one.last_value += 1;
         let mut value = format!("c{client}.{}", one.last_value).into_bytes();
         let len = self.rng.below(self.load.value_bytes_max) as usize;
+        if len > value.len() && len.is_multiple_of(3) {
+            value.push(b'.');
+            value.extend(self.rng.fork(1).bytes(len - value.len()));
+        }
         value.resize(value.len().max(len), b'.');
         let value = Bytes::from(value);
         one.wrote = value.clone();

@@ -247,11 +247,12 @@ impl Cluster {
         &mut self,
         id: NodeId,
         storage: Storage<MemoryDisk>,
-        checkpoints: CheckpointFiles<MemoryDisk>,
+        mut checkpoints: CheckpointFiles<MemoryDisk>,
         restored: Restored,
     ) {
         self.nodes.starts += 1;
         let (boot, now) = (self.nodes.starts, self.events.now());
+        checkpoints.set_compression(Some(self.compression(boot)));
         self.disturb_until(now);
         // Some take little time for a lot, others a lot for little.
         let election = self.scenario.members.election();

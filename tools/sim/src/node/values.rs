@@ -11,8 +11,8 @@ use raft::{Index, NodeId};
 use replica::{Input, serve_values, supplied_values};
 use std::sync::{Arc, Mutex};
 use store::{
-    Change, HasValues, PeerValues, Peers, Purpose, ReadError, Revision, Unreadable, ValueRequest,
-    View, Warming,
+    Change, Compression, HasValues, PeerValues, Peers, Purpose, ReadError, Revision, Unreadable,
+    ValueRequest, View, Warming,
 };
 use wal::ReadFault;
 
@@ -60,6 +60,13 @@ impl Peers for SimulatedPeers {
 }
 
 impl Cluster {
+    /// Returns how a process compresses. Real sectors would leave nothing to save in files this short.
+    pub(crate) fn compression(&self, boot: u64) -> Compression {
+        let nth = if self.scenario.members.compress_differently { boot % 3 } else { 0 };
+        let (level, sector_bytes) = [(1, 64), (-1, 512), (-5, 128)][nth as usize];
+        Compression { level, sector_bytes }
+    }
+
     /// Runs work in which a member may ask its peers for values. The operator helps if the faults have
     /// ended, or the work `must_succeed`.
     pub(crate) fn with_suppliers<T>(
@@ -112,6 +119,9 @@ impl Cluster {
         let after = self.process(id).map(|process| process.published.view.cache().usage());
         if let Some((before, after)) = before.zip(after) {
             self.marks.sometimes(Mark::ValueReadFromDisk, after.disk_reads > before.disk_reads);
+            let differ = self.scenario.members.compress_differently;
+            self.marks
+                .sometimes(Mark::CompressedValueRead, differ && after.headers > before.headers);
             self.marks.sometimes(Mark::ValueFetched, after.fetched > before.fetched);
         }
         let error = match result {

@@ -96,7 +96,9 @@ impl Cluster {
         // The value is longer than a simulated log, so a slow member would get each attempt as a
         // checkpoint, which gives it no outcome.
         let fastest = ids.into_iter().min_by_key(|id| self.machine(*id).sync_time).unwrap_or(via);
-        self.must_do(fastest, &put(KEY, vec![b'v'; VALUE_BYTES as usize]));
+        // Unlike most of the store, it does not compress.
+        let value = self.faults.rng.fork(1).bytes(VALUE_BYTES as usize);
+        self.must_do(fastest, &put(KEY, value));
         let are_all = self.faults.rng.one_in(2);
         for id in self.ids().iter().filter(|id| are_all || **id == via) {
             let free_bytes = self.faults.rng.between(4, 16) * VALUE_BYTES;

@@ -17,12 +17,15 @@ use wal::MemoryDisk;
 /// ends a read that hangs.
 const ERRORS: [i32; 7] = [5, 6, 13, 61, 74, 117, 110];
 const PRECIOUS: &str = "a precious key";
+/// A part of the precious value that every file has as it is: it is random, and beyond a dictionary.
+const VERBATIM: std::ops::Range<usize> = 7000..7100;
+/// The magic number of Zstandard. The first frame of a data file is its header.
+const FRAME: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
 impl Cluster {
     /// Corrupts a value of a stopped member, which then has to apply entries that keep or compare it.
     pub(super) fn corrupts_value(&mut self) {
-        let (ids, value) =
-            (self.faults.shuffled(&self.ids()), Bytes::from("corrupt ".repeat(2100)));
+        let (ids, value) = (self.faults.shuffled(&self.ids()), self.draw_value());
         let (victim, via) = (ids[0], ids[ids.len() - 1]);
         self.stores_in_file(victim, &value);
         self.faults.hold_down([victim].into());
@@ -46,21 +49,46 @@ impl Cluster {
         if via == victim {
             self.crash(victim);
         }
-        let disk = self.machine(victim).disk.clone();
-        for (name, bytes, at) in holders(&disk, &value) {
-            let offset = at.next_multiple_of(SECTOR);
-            let sector = std::array::from_fn(|nth| bytes[offset + nth] ^ u8::from(nth == 0));
-            disk.damage(&name, offset, &sector);
-        }
+        let is_intact = self.corrupt_holders(victim, &value);
         self.faults.hold_down([].into());
         self.start(victim);
-        self.recovers(victim, has_copy);
+        self.recovers(victim, has_copy || is_intact);
+    }
+
+    /// Flips a bit in each file that has a value: in the value, or in the first header of a compressed
+    /// file. Returns whether all are in headers, which costs no value.
+    fn corrupt_holders(&mut self, id: NodeId, value: &[u8]) -> bool {
+        let (disk, prefers_header) = (self.machine(id).disk.clone(), self.faults.rng.one_in(2));
+        let mut are_in_headers = true;
+        for (name, bytes, at) in holders(&disk, value) {
+            let header =
+                bytes[..at].windows(4).position(|it| it == FRAME).filter(|_| prefers_header);
+            self.marks.sometimes(Mark::CompressedHeaderCorrupt, header.is_some());
+            are_in_headers &= header.is_some();
+            let at = header.unwrap_or(at);
+            let offset = at - at % SECTOR;
+            let sector =
+                std::array::from_fn(|nth| bytes[offset + nth] ^ u8::from(offset + nth == at));
+            disk.damage(&name, offset, &sector);
+        }
+        are_in_headers
+    }
+
+    /// Draws a value that fills a block, and that compresses in half of the cases.
+    fn draw_value(&mut self) -> Bytes {
+        let mut value = self.faults.rng.bytes(16_800);
+        if self.faults.rng.one_in(2) {
+            value[..6000].fill(b'.');
+            value[12_000..].fill(b'.');
+        }
+        // Between the operands of the compares.
+        value[0] = b'c';
+        value.into()
     }
 
     /// Makes a file fail or hang, mostly one with values. Its member runs, or restarts beside peers.
     pub(super) fn makes_file_unreadable(&mut self) {
-        let (ids, value) =
-            (self.faults.shuffled(&self.ids()), Bytes::from("unreadable ".repeat(1500)));
+        let (ids, value) = (self.faults.shuffled(&self.ids()), self.draw_value());
         let (victim, disk) = (ids[0], self.machine(ids[0]).disk.clone());
         self.stores_in_file(victim, &value);
         let name = match self.faults.rng.pick(&[
@@ -126,8 +154,9 @@ impl Cluster {
     }
 }
 
-/// Returns the data files that have a value, each with its bytes and the value's offset.
+/// Returns the data files that have a value, each with its bytes and an offset within the value.
 fn holders(disk: &MemoryDisk, value: &[u8]) -> Vec<(String, Vec<u8>, usize)> {
+    let value = &value[VERBATIM];
     let files = disk.files().into_iter().filter(|(name, _)| name.ends_with(DATA_SUFFIX));
     let find = |(name, bytes): (String, Vec<u8>)| {
         let at = bytes.windows(value.len()).position(|it| it[0] == value[0] && it == value)?;
