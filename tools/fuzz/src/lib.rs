@@ -8,6 +8,7 @@
 //! the inputs say what stands between them.
 
 mod client_calls;
+mod compressed_values;
 mod generated_seeds;
 mod input;
 mod json_requests;
@@ -20,6 +21,7 @@ mod snapshot_files;
 mod tokens;
 
 pub use client_calls::client_calls;
+pub use compressed_values::compressed_values;
 pub use generated_seeds::{generated_seeds, write_generated_seeds};
 pub use json_requests::json_requests;
 pub use key_files::key_files;
@@ -33,7 +35,7 @@ pub use tokens::tokens;
 pub type Target = fn(&[u8]);
 
 /// All targets by name.
-pub const TARGETS: [(&str, Target); 8] = [
+pub const TARGETS: [(&str, Target); 9] = [
     ("peer_frames", peer_frames),
     ("peer_messages", peer_messages),
     ("log_recovery", log_recovery),
@@ -42,4 +44,5 @@ pub const TARGETS: [(&str, Target); 8] = [
     ("tokens", tokens),
     ("key_files", key_files),
     ("snapshot_files", snapshot_files),
+    ("compressed_values", compressed_values),
 ];
