@@ -32,7 +32,7 @@ use zstd::zstd_safe::DCtx;
 /// The place of the two copies of a file's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeaderPlace {
-    /// The offset of each copy, counted from the end of the file's blocks.
+    /// The offset of each copy, counted from the end of the file's blocks, in the order of reading.
     pub offsets: [u64; 2],
     /// The length and the checksum of one copy.
     pub stub: Stub,
@@ -111,7 +111,7 @@ impl ValueFile for CompressedFile {
             return Err(corrupt("the lengths of the compressed values do not match their records"));
         };
         let skipped = u64::from(self.place.stub.len) + u64::from(first.stored);
-        let offset = self.place.offsets[0].saturating_add(skipped);
+        let offset = self.place.offsets[0].min(self.place.offsets[1]).saturating_add(skipped);
         let stored = self.read_stored(offset, last.after(*first).1)?;
         for pair in bounds.windows(2) {
             let (start, end) = (pair[0].after(*first), pair[1].after(*first));

@@ -138,3 +138,19 @@ fn members_with_different_compressors_replace_each_others_corrupt_files() {
     assert_eq!(open(&own.disk).0.kept, [manifest]);
     assert_eq!(faults(&own.disk, text), (0, 0));
 }
+
+#[test]
+fn lost_values_are_read_through_the_second_header_after_an_inconclusive_read() {
+    let disk = member(text, NEW, Compression::default()).disk;
+    let (mut files, restored) = open(&disk);
+    let (state, name) = (restored.unwrap().state, data_name(files.kept[0].files[0].digest));
+    let bytes = disk.take(&name).unwrap();
+    write(&mut files, CheckpointWork::Repair(frozen(state.store(), NEW), String::new(), [].into()));
+    disk.put(&name, bytes);
+    let (view, lost) = (state.view(), files.cache().lost());
+    disk.fail_reads(1000, wal::ReadFault::Interrupted);
+    assert_eq!(view.retry_lost(&lost).len(), 64);
+    disk.fail_reads(0, wal::ReadFault::Interrupted);
+    assert!(view.retry_lost(&lost).is_empty());
+    assert!(files.swaps_headers.load(std::sync::atomic::Ordering::Relaxed));
+}

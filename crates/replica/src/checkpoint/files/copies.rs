@@ -6,6 +6,8 @@ use crate::checkpoint::files::value_files::stored_versions;
 use crate::checkpoint::files::{CheckpointFiles, manifest};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use store::{LocalCopies, PeerValues, Peers, Purpose, ReadError, ValueRef, block_of};
 use wal::Disk;
@@ -27,6 +29,7 @@ struct Newest<D: Disk> {
     disk: D,
     name: String,
     files: OnceLock<Vec<DataFile>>,
+    swaps_headers: Arc<AtomicBool>,
 }
 
 impl<D: Disk> CheckpointFiles<D> {
@@ -52,8 +55,9 @@ impl<D: Disk> CheckpointFiles<D> {
             .flat_map(|it| &it.files)
             .filter(|it| it.blocks_len > 0 && !current.contains(&it.digest));
         let name = manifest::name(manifest::position(newest).index);
+        let swaps_headers = Arc::clone(&self.swaps_headers);
         let copies = Copies {
-            newest: Newest { disk: self.disk.clone(), name, files: OnceLock::new() },
+            newest: Newest { disk: self.disk.clone(), name, files: OnceLock::new(), swaps_headers },
             disk: self.disk.clone(),
             files: manifest::origins(newest).chain(older).cloned().collect(),
             in_memory,
@@ -129,6 +133,7 @@ impl<D: Disk> Peers for Copies<D> {
             &self.disk,
             &self.files,
             addresses,
+            &self.newest.swaps_headers,
         )))
     }
 }
@@ -138,7 +143,7 @@ impl<D: Disk> Peers for Newest<D> {
         let files = self
             .files
             .get_or_init(|| read_manifest(&self.disk, &self.name).unwrap_or_default().files);
-        Box::new(read_files(&self.disk, files, addresses))
+        Box::new(read_files(&self.disk, files, addresses, &self.swaps_headers))
     }
 }
 
@@ -157,14 +162,26 @@ fn read_files<D: Disk>(
     disk: &D,
     files: &[DataFile],
     addresses: &[u64],
+    swaps_headers: &AtomicBool,
 ) -> impl Iterator<Item = PeerValues> {
     let has_block =
         |file: &&DataFile| addresses.first().is_some_and(|at| file.blocks.contains(&block_of(*at)));
-    files.iter().filter(has_block).map(|file| read_file(disk, file, addresses))
+    files.iter().filter(has_block).map(|file| read_file(disk, file, addresses, swaps_headers))
 }
 
-fn read_file<D: Disk>(disk: &D, file: &DataFile, addresses: &[u64]) -> PeerValues {
-    let versions = match stored_versions(disk, file, &vec![u64::MAX; file.blocks.len()]) {
+/// A bad sector may hang before it fails, and all reads of its file fail meanwhile. So only a later
+/// call can reach the other header of compressed values.
+fn read_file<D: Disk>(
+    disk: &D,
+    file: &DataFile,
+    addresses: &[u64],
+    swaps_headers: &AtomicBool,
+) -> PeerValues {
+    let (mut file, is_swapped) = (file.clone(), swaps_headers.load(Relaxed));
+    if is_swapped && let Some(compressed) = &mut file.compressed {
+        std::mem::swap(&mut compressed.header_offset, &mut compressed.copy_offset);
+    }
+    let versions = match stored_versions(disk, &file, &vec![u64::MAX; file.blocks.len()]) {
         Ok(versions) => versions,
         Err(error) => {
             use std::io::ErrorKind::{InvalidData, NotFound};
@@ -177,6 +194,9 @@ fn read_file<D: Disk>(disk: &D, file: &DataFile, addresses: &[u64]) -> PeerValue
             Ok(bytes) => found.push((value.address, bytes)),
             Err(unreadable) => is_certain &= unreadable.error == ReadError::Lost,
         }
+    }
+    if !is_certain && found.is_empty() {
+        swaps_headers.store(!is_swapped, Relaxed);
     }
     (is_certain || !found.is_empty()).then_some(found)
 }

@@ -43,6 +43,7 @@ use raft::{Index, LogBase};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use store::Compression;
 use wal::{CheckedWriter, Disk, is_damage, read_checked_file};
 use wire::checkpoint::Manifest;
@@ -88,6 +89,8 @@ pub struct CheckpointFiles<D: Disk> {
     unwritten_lost: BTreeMap<u64, bytes::Bytes>,
     /// The address of the first record after each checkpoint that is within the log, by index.
     ends: BTreeMap<u64, u64>,
+    /// Whether the search for other copies of values reads the second header of a file first.
+    swaps_headers: Arc<AtomicBool>,
 }
 
 /// The checkpoints in a member's directory, what was made of the newest that can be read, and a line for each that cannot.
@@ -132,6 +135,7 @@ impl<D: Disk> CheckpointFiles<D> {
             moved: Vec::new(),
             unwritten_lost: BTreeMap::new(),
             ends: [(0, 0)].into(),
+            swaps_headers: Arc::default(),
             disk,
             cluster,
             file_bytes,
