@@ -154,3 +154,16 @@ fn lost_values_are_read_through_the_second_header_after_an_inconclusive_read() {
     assert!(view.retry_lost(&lost).is_empty());
     assert!(files.swaps_headers.load(std::sync::atomic::Ordering::Relaxed));
 }
+
+#[test]
+fn checkpoint_from_before_compression_is_repaired_from_compressed_twins() {
+    let [own, other] = [OLD, NEW].map(|level| member(text, level, Compression::default()));
+    let manifest = &own.kept[0];
+    destroy_sector(&own.disk, &manifest.files[0], 0);
+    destroy_sector(&own.disk, &manifest.files[1], 50_000);
+    let sources: [Source<'_>; 1] = [&|request| Some(serve_pieces(&other.disk, None, request))];
+    let mut fetcher = DataFileFetcher::new(&own.disk, &sources, true);
+    assert!(fetcher.complete_own(manifest, &mut drop).unwrap());
+    assert_eq!(open(&own.disk).0.kept, own.kept);
+    assert_eq!(faults(&own.disk, text), (0, 0));
+}

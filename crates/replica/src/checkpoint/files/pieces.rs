@@ -8,7 +8,7 @@ use crate::checkpoint::files::incoming::CHUNK_BYTES_MAX;
 use crate::checkpoint::files::manifest;
 use crate::checkpoint::files::names::{ARRIVING, OBSOLETE, OUTVOTED, SET_ASIDE, data_name};
 use crate::checkpoint::files::reading::check_file;
-use crate::checkpoint::files::value_files::{check_blocks, stored_versions};
+use crate::checkpoint::files::value_files::{check_blocks, read_blocks, stored_versions};
 use crate::disk::pieces::source::{Report, Source};
 use crate::state::feature_level::FeatureLevel;
 use prost::Message as _;
@@ -142,6 +142,11 @@ impl<'a, D: Disk> DataFileFetcher<'a, D> {
             }
         }
         let level = FeatureLevel(manifest.feature_level);
+        if level < FeatureLevel::COMPRESSED_VALUES {
+            for file in manifest.files.iter().chain(manifest::origins(manifest)) {
+                self.decompress_twin(file, report)?;
+            }
+        }
         self.name_twins(&mut manifest.files, level);
         manifest.store.iter_mut().for_each(|store| self.name_twins(&mut store.origins, level));
         Ok(manifest.files.iter().all(|file| self.is_intact[&file.digest]))
@@ -205,6 +210,29 @@ impl<'a, D: Disk> DataFileFetcher<'a, D> {
                 break;
             }
         }
+        Ok(())
+    }
+
+    /// Restores an uncompressed file from its compressed twin, if one was fetched. A manifest from
+    /// before compression may not name that twin.
+    fn decompress_twin(&mut self, file: &DataFile, report: Report<'_>) -> io::Result<()> {
+        let Some(twin) = self.twins.get(&file.digest).filter(|it| it.compressed.is_some()) else {
+            return Ok(());
+        };
+        let mut writer = CheckedWriter::new(self.disk.create(ARRIVING)?);
+        writer.write(read_blocks(self.disk, twin, &mut Vec::new())?)?;
+        for (value, _) in stored_versions(self.disk, twin, &vec![u64::MAX; file.blocks.len()])? {
+            writer.write(&value.read(Purpose::Rewrite)?)?;
+        }
+        // The digest differs if the file has zeros for lost values.
+        if writer.finish()?.digest != file.digest {
+            return self.disk.remove(ARRIVING);
+        }
+        self.disk.rename(ARRIVING, &data_name(file.digest))?;
+        self.disk.sync_directory()?;
+        self.twins.remove(&file.digest);
+        self.is_intact.insert(file.digest, true);
+        report(data_name(file.digest));
         Ok(())
     }
 
