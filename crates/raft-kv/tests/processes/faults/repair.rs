@@ -176,7 +176,9 @@ fn change_memory(process: u32, text: &[u8], first: u8) {
 fn a_member_whose_memory_changes_is_outvoted_and_serves_the_right_value_again() {
     run_alone(async {
         const VALUE: &str = "a value that all members had";
-        let cluster = &mut Cluster::with_short_logs().await;
+        /// Enough for a checkpoint.
+        const PUTS: usize = 300;
+        let cluster = &mut Cluster::start(Kind::RaftKv, 3, &[]).await;
         let (leader, endpoints) = (cluster.leader().await, cluster.endpoints());
         let (faulty, writer) = ((leader + 1) % 3, Connection::new(&endpoints[leader], START_LIMIT));
         let read = async || {
@@ -206,7 +208,7 @@ fn a_member_whose_memory_changes_is_outvoted_and_serves_the_right_value_again() 
         change_memory(cluster.members[faulty].process_id(), &changed, VALUE.as_bytes()[0]);
 
         let mut revision = 0;
-        for number in 0..checkpoint_puts() {
+        for number in 0..PUTS {
             revision = put(&writer, number).await;
         }
         let member = &mut cluster.members[faulty];
