@@ -4,7 +4,7 @@ use super::HeaderPlace;
 use super::header::Header;
 use crate::value::Stub;
 use bytes::Bytes;
-use zstd::zstd_safe::{CCtx, CParameter, compress_bound};
+use zstd::zstd_safe::{CCtx, CParameter, DictAttachPref, compress_bound};
 
 /// Maximum length of a dictionary. Each file that is being read has its own in memory.
 const DICTIONARY_BYTES_MAX: u64 = 128 << 10;
@@ -71,6 +71,8 @@ impl Compressor {
         }
         context.set_parameter(CParameter::CompressionLevel(compression.level)).ok()?;
         context.set_parameter(CParameter::HashLog(HASH_LOG)).ok()?;
+        // By default, that table is copied for each value above 8 KiB, which takes a third of the time.
+        context.set_parameter(CParameter::ForceAttachDict(DictAttachPref::ForceAttach)).ok()?;
         context.load_dictionary(&dictionary).ok()?;
         let (lens, parts) = Default::default();
         Some(Compressor { compression, dictionary, context, lens, parts })
