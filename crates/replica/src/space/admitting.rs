@@ -106,6 +106,11 @@ impl Space {
         if !context.node.membership().is_voter(owner) {
             return Err(refusal);
         }
+        // A denied write adds nothing, so it must not stop the writes of other users. The log
+        // denies it, because this member may not have applied a new permission yet.
+        if context.state.would_deny(proposal) {
+            return Ok(None);
+        }
         // In place of the write, so that its client finds the alarm active.
         Ok(Some(proposal_of(context, &quota.alarm(owner, store_bytes).raising())))
     }

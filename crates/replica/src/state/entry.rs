@@ -162,6 +162,12 @@ impl Proposal {
         &self.buffer[HEADER_BYTES.max(header_bytes.into())..]
     }
 
+    /// Returns the actor on whose behalf the request is made.
+    pub(crate) fn actor(&self) -> Actor {
+        let header = &self.buffer[..self.bytes() - self.request_bytes()];
+        Actor::of_entry(&Bytes::copy_from_slice(header), &Bytes::new())
+    }
+
     /// Completes the header.
     pub(crate) fn encode(mut self, origin: Origin) -> Bytes {
         let header = &mut self.buffer[..HEADER_BYTES];

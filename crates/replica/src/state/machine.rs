@@ -5,7 +5,7 @@ use crate::state::auth::{Action, Actor, AuthRefusal, LeaseChecks};
 use crate::state::cluster::following::Following;
 use crate::state::cluster::members::{Member, Members};
 use crate::state::cluster::{ClusterCommand, ClusterState};
-use crate::state::entry::{Header, Origin, is_of_level, orders_of, revoked_lease};
+use crate::state::entry::{Header, Origin, Proposal, is_of_level, orders_of, revoked_lease};
 use crate::state::feature_level::FeatureLevel;
 use crate::state::frozen::FrozenState;
 use crate::state::kind::{Part, RequestKind};
@@ -353,6 +353,19 @@ impl StateMachine {
     fn advance_to(&mut self, entry: &Entry) {
         self.applied = entry.at;
         self.schedule.note(entry.bytes());
+    }
+
+    /// Returns whether a write to the store would be denied if it were the next entry.
+    pub(crate) fn would_deny(&self, write: &Proposal) -> bool {
+        let Ok(command) = write.kind().decode_command(Bytes::copy_from_slice(write.request()))
+        else {
+            return false;
+        };
+        let (view, leases) = (self.store.as_view(), &mut LeaseChecks::default());
+        self.cluster
+            .auth
+            .authorize(&write.actor(), Action::Command(&command), view, leases)
+            .is_err()
     }
 
     /// Decides whether an actor may change the cluster.

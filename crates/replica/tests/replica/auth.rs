@@ -94,6 +94,20 @@ fn with_auth(space: SpaceLimits) -> Cluster {
 }
 
 #[test]
+fn denied_write_beyond_the_quota_raises_no_alarm() {
+    let mut cluster =
+        with_auth(SpaceLimits { quota_bytes: Some(30_000), ..SpaceLimits::default() });
+    let long =
+        PutRequest { key: "b".into(), value: "v".repeat(8000).into(), ..PutRequest::default() };
+    let kept = PutRequest { key: "b".into(), ignore_value: true, ..PutRequest::default() };
+    assert_applied(&mut cluster, by(&user(ROOT), RequestKind::Put, &long));
+    for request in [long, kept] {
+        assert_eq!(write(&mut cluster, by(&user("alice"), RequestKind::Put, &request)), DENIED);
+    }
+    assert_applied(&mut cluster, put_by("alice", "a", LeaseId(0)));
+}
+
+#[test]
 fn users_and_roles_survive_a_checkpoint_and_restart() {
     let mut cluster = with_auth(SpaceLimits::default());
     let leader = cluster.elect();
