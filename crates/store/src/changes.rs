@@ -51,10 +51,6 @@ impl<'a> ChangeRef<'a> {
         self.record.is_tombstone()
     }
 
-    pub(crate) fn payload_len(&self) -> u64 {
-        self.record.payload_len()
-    }
-
     /// Returns the address of the change after this one, whether that was made already or not.
     pub fn next(&self) -> Address {
         self.history.next(self.record.at)

@@ -57,13 +57,47 @@ impl View {
     /// all changes since the last compaction.
     pub fn history_by_quota(&self) -> Vec<u64> {
         let mut sizes = vec![0; self.quotas().count()];
-        let first = self.change(self.address(Revision(self.compacted().max(0) + 1)));
-        for change in std::iter::successors(first, |it| self.change(it.next())) {
-            if let Some(place) = self.quota_of(change.key()) {
-                sizes[place] += change.payload_len() + VERSION_OVERHEAD;
+        for record in self.records(self.address(Revision(self.compacted().max(0) + 1))) {
+            let Some(place) = self.quota_of(record.key) else { continue };
+            // A change turns the previous version into history, even one from before the compaction.
+            let link = record.link.filter(|_| record.version != 1);
+            if let Some(prev) = link.and_then(|it| self.history.get(it.prev)) {
+                sizes[place] += prev.payload_len() + VERSION_OVERHEAD;
+            }
+            if record.is_tombstone() {
+                sizes[place] += record.payload_len() + VERSION_OVERHEAD + KEY_OVERHEAD;
             }
         }
-        let live = self.quotas().map(|(_, used)| used.bytes + VERSION_OVERHEAD * used.keys);
-        sizes.into_iter().zip(live).map(|(all, live)| all.saturating_sub(live)).collect()
+        sizes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Amount, Command, Compact, DeleteRange, Put, Quota, Store};
+
+    #[test]
+    fn history_of_a_quota_is_not_hidden_by_compacted_or_nested_keys() {
+        let max = Amount { keys: 9, bytes: 0 };
+        let quota = |prefix: &'static str| Command::SetQuota(Quota { prefix: prefix.into(), max });
+        let put = |key: &'static str| {
+            Command::Put(Put { key: key.into(), value: vec![b'v'; 100].into(), ..Put::default() })
+        };
+        let mut store = Store::new();
+        for command in [
+            quota("a/"),
+            quota("a/in/"),
+            put("a/1"),
+            put("a/2"),
+            put("a/3"),
+            Command::Compact(Compact { revision: 4 }),
+            put("a/in/1"),
+            put("a/1"),
+            Command::DeleteRange(DeleteRange { key: "a/2".into(), ..DeleteRange::default() }),
+        ] {
+            store.apply(&command).unwrap();
+        }
+        let view = store.view();
+        assert_eq!(view.history_by_quota(), [view.history_size(), 0]);
     }
 }
