@@ -22,7 +22,7 @@ use crate::prefix_quotas::Quotas;
 use crate::preflight::Path;
 use crate::record::Address;
 use crate::tree::Tree;
-use crate::view::{Tally, VERSION_OVERHEAD, View};
+use crate::view::{Tally, View};
 use crate::write_txn::WriteTxn;
 
 pub use sweep::SWEEP_BYTES;
@@ -132,12 +132,6 @@ impl Store {
     /// loaded. Those since the last checkpoint cannot be evicted.
     pub fn sealed_value_bytes(&self) -> u64 {
         self.view.history.sealed_value_bytes()
-    }
-
-    /// Returns an upper bound of the memory that deleting all keys would add, in bytes. Each
-    /// tombstone repeats its key.
-    pub fn tombstone_memory(&self) -> u64 {
-        self.view.history.sizes().key_bytes + VERSION_OVERHEAD * self.view.keys()
     }
 
     /// Returns [`View::compacted`] of the store as it is now.

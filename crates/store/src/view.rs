@@ -23,7 +23,6 @@ use crate::tree::Tree;
 
 pub(crate) use compare::{holds_for, satisfies};
 pub use size::LEASE_OVERHEAD;
-pub(crate) use size::VERSION_OVERHEAD;
 
 /// The store at one moment. It is cheap to take and to clone; later writes, compactions and sweeps do
 /// not change it. It keeps alive what it shows, so keep it no longer than it is read.

@@ -133,14 +133,7 @@ impl StateMachine {
 
     /// Returns the store's size, plus the memory beyond `spare_bytes` that deleting all keys may add.
     pub(crate) fn charged_bytes(&self, spare_bytes: Option<u64>) -> u64 {
-        let excess = |spare| self.store.tombstone_memory().saturating_sub(spare);
-        let (size, excess) = (self.store.size(), spare_bytes.map_or(0, excess));
-        // In the quota, a byte of memory stands for so many bytes of the size.
-        if excess == 0 {
-            size
-        } else {
-            size + (u128::from(excess) * u128::from(size) / u128::from(self.store.memory())) as u64
-        }
+        self.store.as_view().charged_bytes(spare_bytes)
     }
 
     /// The store as it is now; later entries do not change it.

@@ -11,6 +11,7 @@ use crate::node::shared::Shared;
 use crate::settings::memory::mebibytes;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
+use replica::SpaceLimits;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -55,6 +56,30 @@ impl Refused {
     }
 }
 
+/// The bytes of the disk quota or of the memory quota, whichever is fuller.
+#[derive(Clone, Copy)]
+struct Usage {
+    is_of_memory: bool,
+    used: u64,
+    free: u64,
+}
+
+impl Usage {
+    fn of(view: &View, limits: &SpaceLimits) -> Usage {
+        let quota = limits.quota_for(view.size(), view.memory());
+        let is_of_memory = quota < limits.quota_bytes.unwrap_or(u64::MAX);
+        let used = if is_of_memory { view.memory() } else { view.size() };
+        // The store quota is in bytes of the size, even if it derives from the memory.
+        let free = quota.saturating_sub(view.charged_bytes(limits.tombstone_bytes_max));
+        let free = (u128::from(free) * u128::from(used) / u128::from(view.size())) as u64;
+        Usage { is_of_memory, used, free }
+    }
+
+    fn is_crowded(self) -> bool {
+        self.used / FREE_FACTOR > self.free
+    }
+}
+
 impl Crowding {
     /// Refuses a command with a put below a prefix whose history crowds the store.
     #[inline]
@@ -83,8 +108,8 @@ impl Crowding {
         Ok(())
     }
 
-    /// Forgets the leases that have ended, and returns the teams to refuse beside so many free bytes.
-    fn count(&self, view: &View, free: u64) -> Refused {
+    /// Forgets the leases that have ended, and returns the teams to refuse.
+    fn count(&self, view: &View, usage: Usage) -> Refused {
         let mut grants = std::mem::take(&mut *self.grants());
         grants.retain(|_, leases| {
             leases.sort_unstable();
@@ -97,7 +122,7 @@ impl Crowding {
         // The leases of other members and earlier starts count as one more team.
         let unattributed = bytes(view.lease_count()).saturating_sub(shares.iter().sum());
         shares.push(unattributed);
-        let bytes_max = share_max(&shares, view.size(), free);
+        let bytes_max = share_max(&shares, usage.used, usage.free);
         let users = grants
             .iter()
             .filter(|it| bytes(it.1.len()) > bytes_max)
@@ -109,7 +134,7 @@ impl Crowding {
             leases.append(newer);
             *newer = leases;
         }
-        let prefixes = crowding_prefixes(view, free);
+        let prefixes = crowding_prefixes(view, usage);
         let is_nested = |it: &&Bytes| {
             !prefixes.contains(*it) && prefixes.iter().any(|outer| it.starts_with(outer))
         };
@@ -144,14 +169,15 @@ impl Crowding {
 }
 
 /// Returns the prefixes whose history crowds the store. The empty prefix is no team.
-fn crowding_prefixes(view: &View, free: u64) -> BTreeSet<Bytes> {
+fn crowding_prefixes(view: &View, usage: Usage) -> BTreeSet<Bytes> {
     let prefixes = Vec::from_iter(view.quotas().map(|(quota, _)| &quota.prefix));
-    if view.size() / FREE_FACTOR <= free || prefixes.is_empty() {
+    if !usage.is_crowded() || prefixes.is_empty() {
         return BTreeSet::new();
     }
+    let history = view.history_by_quota(usage.is_of_memory);
     let (prefixes, shares): (Vec<&Bytes>, Vec<u64>) =
-        prefixes.into_iter().zip(view.history_by_quota()).filter(|it| !it.0.is_empty()).unzip();
-    let bytes_max = share_max(&shares, view.size(), free);
+        prefixes.into_iter().zip(history).filter(|it| !it.0.is_empty()).unzip();
+    let bytes_max = share_max(&shares, usage.used, usage.free);
     prefixes.into_iter().zip(shares).filter(|it| it.1 > bytes_max).map(|it| it.0.clone()).collect()
 }
 
@@ -168,26 +194,28 @@ fn share_max(shares: &[u64], store_bytes: u64, free: u64) -> u64 {
 
 /// Keeps the refused teams current.
 pub async fn watch(service: Arc<Shared>) {
-    let free_in = |view: &View| service.setup.quota_for(view).saturating_sub(view.size());
+    let usage_of = |view: &View| Usage::of(view, &service.setup.sizes.load().space);
     loop {
         let (view, began) = (service.published.load().view.clone(), Instant::now());
-        let free = free_in(&view);
+        let usage = usage_of(&view);
         let grants: usize = service.crowding.grants().values().map(Vec::len).sum();
         let has_teams = grants > 0 || view.quotas().next().is_some();
-        let refused = if has_teams && view.size() / FREE_FACTOR > free
+        let refused = if has_teams && usage.is_crowded()
             || grants > 2 * view.lease_count() + ENDED_LEASES_MAX
         {
             let shared = Arc::clone(&service);
-            let count = move |_: &dyn Fn() -> bool| shared.crowding.count(&view, free);
+            let count = move |_: &dyn Fn() -> bool| shared.crowding.count(&view, usage);
             service.resources.readers.run(Holder::default(), Length::Long, count).await
         } else {
             drop(view);
             Refused::default()
         };
-        service.crowding.publish(refused, free);
+        service.crowding.publish(refused, usage.free);
         let due = Instant::now() + (10 * began.elapsed()).min(50 * PAUSE);
         tokio::time::sleep(PAUSE).await;
-        while Instant::now() < due && free_in(&service.published.load().view) >= free / 4 * 3 {
+        let is_similar =
+            |now: Usage| now.is_of_memory == usage.is_of_memory && now.free >= usage.free / 4 * 3;
+        while Instant::now() < due && is_similar(usage_of(&service.published.load().view)) {
             tokio::time::sleep(PAUSE).await;
         }
     }
@@ -196,6 +224,31 @@ pub async fn watch(service: Arc<Shared>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use store::{Amount, CostLimits, Put, Quota, Store};
+
+    #[test]
+    fn each_quota_refuses_the_team_that_fills_it() {
+        let costs = CostLimits { separate_bytes_min: Some(512), ..CostLimits::default() };
+        let mut store = Store::with_cost_limits(costs.sliced());
+        for (key, value_bytes, versions) in [("short", 400, 500), ("long", 100_000, 30)] {
+            let quota = Quota { prefix: key.into(), max: Amount { keys: 9, bytes: 0 } };
+            store.apply(&Command::SetQuota(quota)).unwrap();
+            let value = Bytes::from(vec![b'v'; value_bytes]);
+            let put = Command::Put(Put { key: key.into(), value, ..Put::default() });
+            for _ in 0..versions {
+                store.apply(&put).unwrap();
+            }
+        }
+        let (view, none) = (store.view(), SpaceLimits::default());
+        let of_disk = SpaceLimits { quota_bytes: Some(view.size() / 10 * 11), ..none };
+        let of_memory = SpaceLimits { memory_bytes: Some(view.memory() / 10 * 11), ..none };
+        for (limits, team) in [(of_disk, "long"), (of_memory, "short")] {
+            let refused = crowding_prefixes(&view, Usage::of(&view, &limits));
+            assert_eq!(refused, BTreeSet::from([Bytes::from(team)]));
+        }
+        let with_tombstones = SpaceLimits { tombstone_bytes_max: Some(0), ..of_memory };
+        assert!(Usage::of(&view, &with_tombstones).free < Usage::of(&view, &of_memory).free);
+    }
 
     #[test]
     fn nested_team_is_not_refused_for_the_history_of_the_outer_one() {

@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 /// Bytes of memory that a key takes in the tree, as `tests/store_memory.rs` measures it.
 const KEY_OVERHEAD: u64 = 20;
 /// Bytes of memory that a version takes beyond its key and value.
-pub(crate) const VERSION_OVERHEAD: u64 = 16;
+const VERSION_OVERHEAD: u64 = 16;
 /// Bytes of memory that a separate value takes while it is not cached: its stub, and its offset.
 const SEPARATE_OVERHEAD: u64 = 16;
 
@@ -40,6 +40,20 @@ impl View {
         EMPTY_STORE_BYTES + self.bytes() + besides
     }
 
+    /// Returns [`View::size`], plus the memory beyond `spare_bytes` that deleting all keys may add,
+    /// because each tombstone repeats its key.
+    pub fn charged_bytes(&self, spare_bytes: Option<u64>) -> u64 {
+        let tombstones = self.history.sizes().key_bytes + VERSION_OVERHEAD * self.keys();
+        let (size, excess) =
+            (self.size(), spare_bytes.map_or(0, |it| tombstones.saturating_sub(it)));
+        // In the quota, a byte of memory stands for so many bytes of the size.
+        if excess == 0 {
+            size
+        } else {
+            size + (u128::from(excess) * u128::from(size) / u128::from(self.memory())) as u64
+        }
+    }
+
     /// Returns the part of [`View::size`] that a compaction at the current revision would free.
     /// Reads all keys.
     pub fn history_size(&self) -> u64 {
@@ -54,15 +68,18 @@ impl View {
     }
 
     /// Returns for each quota about the part of [`View::history_size`] whose innermost quota it is. Reads
-    /// all changes since the last compaction.
-    pub fn history_by_quota(&self) -> Vec<u64> {
+    /// all changes since the last compaction. With `is_of_memory`, counts only the part that is in
+    /// [`View::memory`].
+    pub fn history_by_quota(&self, is_of_memory: bool) -> Vec<u64> {
         let mut sizes = vec![0; self.quotas().count()];
         for record in self.records(self.address(Revision(self.compacted().max(0) + 1))) {
             let Some(place) = self.quota_of(record.key) else { continue };
             // A change turns the previous version into history, even one from before the compaction.
             let link = record.link.filter(|_| record.version != 1);
             if let Some(prev) = link.and_then(|it| self.history.get(it.prev)) {
-                sizes[place] += prev.payload_len() + VERSION_OVERHEAD;
+                let is_stub = is_of_memory && prev.is_separate;
+                let value_bytes = if is_stub { SEPARATE_OVERHEAD } else { prev.value_len() as u64 };
+                sizes[place] += prev.key.len() as u64 + value_bytes + VERSION_OVERHEAD;
             }
             if record.is_tombstone() {
                 sizes[place] += record.payload_len() + VERSION_OVERHEAD + KEY_OVERHEAD;
@@ -98,6 +115,6 @@ mod tests {
             store.apply(&command).unwrap();
         }
         let view = store.view();
-        assert_eq!(view.history_by_quota(), [view.history_size(), 0]);
+        assert_eq!(view.history_by_quota(false), [view.history_size(), 0]);
     }
 }
