@@ -77,7 +77,12 @@ impl Shared {
             let ttl = request.ttl.max(self.config.lease_ttl_min());
             let request = pb::LeaseGrantRequest { ttl, id };
             self.check(&Command::LeaseGrant(replica::lease_grant(&request)))?;
-            self.crowding.admit_grant(call.budget.account.holder().user, LeaseId(id))?;
+            // Behind a proxy, the connection may count for another user by now.
+            let user = match &caller.actor {
+                Actor::User { name, .. } => name.clone(),
+                Actor::Anonymous | Actor::Member => call.budget.account.holder().user,
+            };
+            self.crowding.admit_grant(user, LeaseId(id))?;
             self.proposal(&caller.actor, RequestKind::LeaseGrant, &request.encode_to_vec())
         });
         self.propose(call, proposal, |service, outcome, revision| match outcome {

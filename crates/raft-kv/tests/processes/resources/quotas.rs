@@ -7,6 +7,7 @@ use tonic::Code;
 use crate::support::archive::{Archive, until_archived};
 use crate::support::cluster::{Member, connect};
 use crate::support::command::assert_prints;
+use crate::support::kv::get_request;
 use crate::support::store::{alarms, all_keys, grant, put, renew, until};
 use crate::support::teams::{self, PASSWORD, as_root, login, metric, run_as};
 use crate::support::{block_on, run_alone};
@@ -177,9 +178,13 @@ fn history_or_leases_of_one_team_stop_only_that_team() {
 
         as_root(&cluster, "user limit a --requests 250").await;
         let request = pb::LeaseGrantRequest { ttl: 600, id: 0 };
+        // Both users share a connection, as behind a proxy.
+        let proxied = team.with_token(&other.login("b", PASSWORD).await.unwrap());
         let refusal = loop {
-            if let Err(status) = team.typed::<()>("/etcdserverpb.Lease/LeaseGrant", &request).await
-            {
+            let granting = team.typed::<()>("/etcdserverpb.Lease/LeaseGrant", &request);
+            let (granted, read) = tokio::join!(granting, proxied.range(get_request("none")));
+            read.unwrap();
+            if let Err(status) = granted {
                 break status;
             }
         };
