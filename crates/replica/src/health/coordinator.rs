@@ -220,10 +220,13 @@ impl Health {
         // A slow disk outweighs any priority, but not a leader that copies nothing from its source.
         let lacks_source = self.following.lacks_source;
         fit.retain(|id, rank| *rank > own_rank && (lacks_source || !self.is_slow(*id)));
+        if leads && self.seen.own.ailment == Some(Ailment::CannotCommit) {
+            fit.extend(self.better_connected(context));
+        }
         self.priorities.note_leader(status.leader);
         let is_ready = |id| !is_transferring && context.node.keeps_up(id);
         if let Some(to) = self.priorities.tick(now, times, &fit, is_ready) {
-            // It fails only for a member that is no voter, and those are not fit.
+            // It fails only for a member that is no voter after a pending change of members.
             let _ = context.node.transfer(Some(to));
             (self.last_handover, context.has_news) = (Some((status.term, to)), true);
         }
@@ -264,6 +267,30 @@ impl Health {
         };
         let fit = peers.iter().filter(|(id, (_, vitals))| leads && is_fit(**id, vitals));
         fit.map(|(id, (_, vitals))| (*id, vitals.rank())).collect()
+    }
+
+    /// Returns the rank of each voter that may reach a quorum with working disks, if this leader
+    /// reaches none. No election would replace this leader, because members with failed disks
+    /// still respond to its heartbeats.
+    fn better_connected(&self, context: &Context) -> BTreeMap<NodeId, u64> {
+        if self.reaches_working_quorum(context) {
+            return BTreeMap::new();
+        }
+        let membership = context.node.membership();
+        let has_failed = |id: NodeId| {
+            let ailment = self.peers.get(&id).and_then(|(_, vitals)| vitals.ailment);
+            ailment.is_some_and(Ailment::prevents_acknowledging)
+        };
+        let is_better = |peer: NodeId, vitals: &Vitals| {
+            let counts =
+                |id: NodeId| id == peer || vitals.heard.contains_key(&id) && !has_failed(id);
+            // The peer reports this ailment only if it has a leader and its own disk works.
+            vitals.ailment == Some(Ailment::CannotCommit)
+                && membership.is_voter(peer)
+                && membership.is_quorum(counts)
+        };
+        let better = self.peers.iter().filter(|(id, (_, vitals))| is_better(**id, vitals));
+        better.map(|(id, (_, vitals))| (*id, vitals.rank())).collect()
     }
 
     /// Judges this member. Sends and publishes the result at each interval, and when it changes.
@@ -381,13 +408,18 @@ impl Health {
             };
             return self.peers.get(&leader).is_some_and(|(_, vitals)| reports(vitals));
         }
+        now - self.committing.1 > self.times.timeout || !self.reaches_working_quorum(context)
+    }
+
+    /// Returns whether this member reaches a quorum that can acknowledge entries.
+    fn reaches_working_quorum(&self, context: &Context) -> bool {
+        let (own, now) = (context.id, context.now);
         let acknowledges = |id: NodeId| match self.peers.get(&id) {
             Some((_, vitals)) => !vitals.ailment.is_some_and(Ailment::prevents_acknowledging),
             None if id == own => !self.is_disk_stalled(now),
             None => older_peers(context).any(|peer| peer == id),
         };
-        now - self.committing.1 > self.times.timeout
-            || !context.node.membership().is_quorum(acknowledges)
+        context.node.membership().is_quorum(acknowledges)
     }
 
     pub(crate) fn assert_invariants(&self, context: &Context) {

@@ -157,6 +157,25 @@ fn five_voters_lose_one_tolerated_failure_for_each_fault() {
 }
 
 #[test]
+fn leader_without_a_working_quorum_transfers_only_to_a_member_that_reaches_one() {
+    let (mut cluster, leader, followers) = healthy(5);
+    let links = |one: NodeId| {
+        [(one, followers[2]), (followers[2], one), (one, followers[3]), (followers[3], one)]
+    };
+    cluster.frozen.push(followers[1]);
+    cluster.cut = [links(leader), links(followers[0])].concat();
+    cluster.tick(3 * DETECTION);
+    assert_eq!(cluster.leader(), Some(leader));
+
+    cluster.cut = links(leader).to_vec();
+    cluster.tick(2 * DETECTION);
+    assert_eq!(cluster.leader(), Some(followers[0]));
+    let put = cluster.put(leader, "key", "value");
+    cluster.tick(2);
+    assert!(put_at(cluster.reply(put)).is_some());
+}
+
+#[test]
 fn isolated_member_has_no_leader_and_can_stop_nobody() {
     let (mut cluster, leader, followers) = healthy(3);
     cluster.isolate(leader);

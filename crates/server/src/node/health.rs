@@ -183,7 +183,7 @@ pub async fn log_changes(member: Arc<Shared>) {
         {
             info!(
                 to = name_of(&state, to),
-                "offered the leadership to a member that has a higher --leader-priority, or reaches the source"
+                "offered the leadership to a member that has a higher --leader-priority, or reaches the source or a working quorum"
             );
         }
         if state.status.leader != Some(state.status.id) {
