@@ -25,8 +25,10 @@ pub(crate) async fn copy<H: Host>(
     let (revision, compacted) = (state.store.revision().0, snapshot.compacted);
     let Compared { next, bump_revision, mut kept, .. } =
         compare(&mut snapshot, &state, progress).await?;
-    // After a restore that has raised the revision, the keys that the source has lost look deleted.
-    let is_restored = bump_revision > revision || source.has_skipped(revision).await?;
+    // After a restore or a forced new cluster, the keys that the source has lost look deleted.
+    let is_restored = bump_revision > revision
+        || snapshot.auth.has_new_history_since(&state.cluster.auth)
+        || source.has_skipped(revision).await?;
     let has_had_copy = state.following().partial.is_none_or(|it| it.whole_revision > 0);
     if let Some(kept) = kept.as_mut().filter(|_| is_restored && has_had_copy)
         && let Some(key) = Absent::new(kept, state.store.clone(), 0).next().await.first()

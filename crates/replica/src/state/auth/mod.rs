@@ -189,6 +189,12 @@ impl Auth {
         Auth { revision, token_key: Bytes::new(), ..self.clone() }
     }
 
+    /// Returns whether the cluster was restored or forced since it had the `earlier` users.
+    pub fn has_new_history_since(&self, earlier: &Auth) -> bool {
+        // The lost changes of users shorten the distance.
+        self.revision.saturating_sub(earlier.revision) > REVISIONS_SKIPPED / 2
+    }
+
     /// Returns a user.
     pub fn user(&self, name: &[u8]) -> Option<&User> {
         self.users.get(name).map(|user| &**user)
