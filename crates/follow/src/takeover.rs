@@ -31,9 +31,10 @@ enum Presence {
     Yields,
     /// The source follows the cluster at these URLs, which responds.
     Follows(String),
-    /// The source or its primary is fenced, and knows this generation.
+    /// The source or its primary is fenced, and knows this generation or raised revision.
     Fenced(i64),
-    Serves,
+    /// The source accepts writes, and is at this revision.
+    Serves(i64),
 }
 
 /// Makes this cluster accept writes although its source does not respond, and describes the result.
@@ -139,8 +140,9 @@ async fn require_silence(
     let found = presence_at_any(host, &urls(host), cluster, true).await;
     // Only then can a planned promotion take this one's place.
     let is_current = following.follows() && following.difference.is_empty();
+    let probed = raised(host, host.contact().source_revision);
     let why = match found {
-        Presence::Serves if is_current => {
+        Presence::Serves(_) if is_current => {
             "the source responds; promote without --source-lost, which loses nothing".to_owned()
         }
         Presence::Yields => return Ok(0),
@@ -149,9 +151,10 @@ async fn require_silence(
             "the source responds, and follows another primary; run `raft-kv follow start {urls}`"
         ),
         Presence::Fenced(generation) if is_forced => return Ok(generation),
-        _ if is_forced && !is_current => return Ok(0),
-        Presence::Serves => "the source responds, and accepts writes; stop it, or add --force to \
-                             fence it and continue with this cluster's data"
+        Presence::Serves(revision) if is_forced => return Ok(raised(host, revision)),
+        _ if is_forced && !is_current => return Ok(probed),
+        Presence::Serves(_) => "the source responds, and accepts writes; stop it, or add --force \
+                                to fence it and continue with this cluster's data"
             .to_owned(),
         Presence::Fenced(_) => {
             "the source or its primary responds, but is fenced; see `raft-kv follow status`. Add \
@@ -166,10 +169,20 @@ async fn require_silence(
             if following.follows() || following.successor.is_some() {
                 require_silence_at_peers(host, progress).await?;
             }
-            return Ok(0);
+            return Ok(probed);
         }
     };
     Err(Error::Obstacle(why))
+}
+
+/// Returns a revision of the source if a restore or a promotion has raised it beyond those that
+/// this cluster knows, and otherwise 0. The usual skip would not pass a raised revision.
+fn raised(host: &impl Host, revision: i64) -> i64 {
+    let state = host.state();
+    let following = state.following();
+    let kept = following.partial.map_or(state.store.revision().0, |it| it.whole_revision);
+    let known = following.successor.map_or(0, |it| it.generation).max(kept);
+    if revision.saturating_sub(known) > SKIPPED_REVISIONS / 2 { revision } else { 0 }
 }
 
 /// Returns the presence of a cluster. If it `is_source`, that includes the primary that it may follow.
@@ -195,7 +208,7 @@ async fn presence_of_standby(
         () if !is_source => Presence::Fenced(status.generation),
         // A standby that is stopped or broken does not show whether its own source is lost.
         () => match Box::pin(presence_at_any(host, urls, primary, false)).await {
-            Presence::Serves | Presence::Follows(_) => Presence::Follows(urls.join(",")),
+            Presence::Serves(_) | Presence::Follows(_) => Presence::Follows(urls.join(",")),
             Presence::Silent => Presence::Yields,
             found => found,
         },
@@ -209,15 +222,16 @@ async fn presence(host: &impl Host, url: &str, cluster: u64, is_source: bool) ->
         if source.is_standby {
             return Ok(presence_of_standby(host, source.follow_status().await?, is_source).await);
         }
-        source.revision().await?;
+        let revision = source.revision().await?;
+        let fenced = |generation: i64| Presence::Fenced(generation.max(raised(host, revision)));
         if source.kind != Kind::RaftKv {
             let is_fenced = !source.followers_fences().await?.is_empty();
-            return Ok(if is_fenced { Presence::Fenced(0) } else { Presence::Serves });
+            return Ok(if is_fenced { fenced(0) } else { Presence::Serves(revision) });
         }
         Ok(match source.follow_status().await? {
-            status if is_open(&status) => Presence::Serves,
+            status if is_open(&status) => Presence::Serves(revision),
             status if status.successor_cluster_id == host.cluster_id() => Presence::Yields,
-            status => Presence::Fenced(status.generation),
+            status => fenced(status.generation),
         })
     };
     found.await.unwrap_or_else(|error: Error| match error.cause() {

@@ -204,6 +204,27 @@ fn cluster_that_is_restored_from_its_lost_successor_can_outrank_it() {
 }
 
 #[test]
+fn forced_promotion_of_a_broken_standby_passes_the_raised_revision_of_its_source() {
+    block_on(async {
+        let (mut first, second) = pair(1, 1).await;
+        let file = first.path("earlier.db");
+        stdout(first.run(&format!("snapshot save {file}")).await);
+        let lost = put(&first.bob(), "key-a", "better").await;
+        until("the put is copied", async || second.status().await["revision"] == lost).await;
+        restore(&mut first, &file);
+        first.start();
+        second.until_state("broken").await;
+        for _ in 0..2 {
+            first.succeeds(&format!("{FAIL_OVER} --force")).await;
+        }
+        let seen = put(&first.bob(), "key-a", "restored").await;
+        second.succeeds(&format!("{FAIL_OVER} --force")).await;
+        first.until_state("fenced").await;
+        assert!(put(&second.bob(), "key-a", "newest").await > seen);
+    });
+}
+
+#[test]
 fn restored_successor_fences_the_old_primary_that_an_operator_names() {
     block_on(async {
         let (mut first, mut second) = pair(1, 1).await;
