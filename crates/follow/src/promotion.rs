@@ -56,7 +56,9 @@ pub(crate) async fn promote<H: Host>(
     let mut users = Bytes::new();
     progress("reading the leases", 0, 0);
     let leases = settings::leases(host, &source, usize::MAX).await?;
-    if following.is_verified && version == Some(cluster.auth.version()) {
+    // A restored etcd reuses auth revisions, so only a snapshot shows that its users are these.
+    let has_users = source.kind == Kind::RaftKv && version == Some(cluster.auth.version());
+    if following.is_verified && has_users {
         settings::commit(host, following.session, leases).await?;
     } else {
         let (_, auth) = verify_with(host, &source, progress).await?;

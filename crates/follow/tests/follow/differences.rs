@@ -1,8 +1,9 @@
 //! Makes the source differ from the follower, which must then be noticed.
 
+use crate::machine::Operation;
 use crate::operators::Order;
 use crate::rules::keys;
-use crate::source::{RELEASES, rebuilt};
+use crate::source::{RELEASES, Release, rebuilt};
 use crate::world::{Reached, World, ms, run, seeds};
 use follow::Error;
 use std::rc::Rc;
@@ -40,6 +41,26 @@ fn leader_finds_a_changed_value_without_verify() {
         change_a_value(world);
         let is_found = || !world.follower().following().difference.is_empty();
         world.eventually("the difference is found", is_found).await;
+    });
+}
+
+#[test]
+fn promotion_takes_the_users_of_a_restored_etcd_with_the_same_auth_revision() {
+    run(0, Release::Etcd37, &mut Reached::default(), async |world| {
+        let add_user = || world.execute_at_source(&world.request(Operation::AddUser)).unwrap();
+        let earlier = world.source.borrow().machine.auth.clone();
+        put_some(world, 1);
+        add_user();
+        world.start_follower();
+        world.until_current().await;
+        let store = world.source.borrow().machine.store.copy();
+        world.source.borrow_mut().restore(store, earlier);
+        add_user();
+        // Long enough for a new session, which verifies the keys.
+        sleep(ms(20_000)).await;
+        world.complete().await;
+        let users = world.follower().committed.borrow().auth.to_etcd();
+        assert!(users == world.source.borrow().machine.auth.to_etcd());
     });
 }
 
