@@ -21,6 +21,8 @@ const TOKEN: &str = "cluster-token";
 /// Variables with which the operator's settings would describe another member.
 const RESERVED: [&str; 5] =
     ["ETCD_NAME", "ETCD_DATA_DIR", "ETCD_INITIAL_CLUSTER", "ETCD_JOIN", "ETCD_CONFIG_FILE"];
+/// Variables that only the bundle may set, because a restore on a new machine has no other source.
+const BACKUP: [&str; 2] = ["ETCD_BACKUP_URL", "ETCD_BACKUP_KEY_FILE"];
 
 /// The arguments of `setup install`.
 #[derive(Debug, clap::Args)]
@@ -163,6 +165,14 @@ impl Installation<'_> {
             return Err(format!(
                 "{} sets {name}, which would override the bundle; remove the settings of the \
                  earlier member from it",
+                self.machine.overrides.display()
+            ));
+        }
+        if let Some((name, _)) = overrides.iter().find(|(name, _)| BACKUP.contains(name)) {
+            return Err(format!(
+                "{} sets {name}, but a restore reads the bundle's backup. Give the URL in use to \
+                 `raft-kv setup cluster --force`, with its keys in backup.key beside cluster.json. \
+                 Then remove that line, and install the new bundle",
                 self.machine.overrides.display()
             ));
         }
