@@ -1,5 +1,6 @@
 //! A certificate authority: creates or loads its key, and signs certificates.
 
+use cert_path::{Authorities, Presenter};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
@@ -34,6 +35,13 @@ impl Pair {
         let (validity, time) =
             (parsed.validity(), OffsetDateTime::now_utc() + Duration::days(days));
         (validity.not_before.to_datetime()..validity.not_after.to_datetime()).contains(&time)
+    }
+
+    /// Returns whether a CA in this PEM text has signed the certificate. Ignores the dates.
+    pub fn is_trusted_by(&self, ca: &str) -> bool {
+        let trusted = Authorities::new(CertificateDer::pem_slice_iter(ca.as_bytes()).flatten());
+        CertificateDer::from_pem_slice(self.certificate.as_bytes())
+            .is_ok_and(|der| trusted.verify((&der, &[]), Presenter::Client, None).is_ok())
     }
 }
 

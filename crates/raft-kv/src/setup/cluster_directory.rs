@@ -185,6 +185,14 @@ impl ClusterDirectory {
             Renewal::All => false,
         };
         if let Some(pair) = present.filter(is_kept) {
+            if !pair.is_trusted_by(&self.ca()?) {
+                return Err(format!(
+                    "no CA in {} has signed the certificate {}; add the previous CA to that file, \
+                     and keep it until the certificates of `raft-kv setup renew --force` are in use",
+                    self.dir.join("ca.crt").display(),
+                    subject.file_stem()
+                ));
+            }
             return Ok(pair);
         }
         let ca = Pair { certificate: self.ca()?, key: files::read(&self.dir.join("ca.key"))? };

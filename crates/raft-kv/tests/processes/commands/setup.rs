@@ -236,6 +236,24 @@ fn edited_files_that_would_lose_a_key_or_tls_are_refused() {
 }
 
 #[test]
+fn previous_ca_is_dropped_only_after_its_certificates_are_renewed() {
+    let (site, m1) = (Site::new(), member("m1"));
+    site.setup(&format!("cluster {m1}"), true, "m1.bundle");
+    site.setup(&format!("cluster {m1} --dir next"), true, "m1.bundle");
+    let (old, new) = (site.read("raft-kv-cluster/ca.crt"), site.read("next/ca.crt"));
+    let trust = |text: &str| fs::write(site.path("raft-kv-cluster/ca.crt"), text).unwrap();
+    fs::copy(site.path("next/ca.key"), site.path("raft-kv-cluster/ca.key")).unwrap();
+    trust(&new);
+    site.setup("renew", false, "add the previous CA");
+    assert_eq!(site.read("raft-kv-cluster/admin/ca.crt"), old);
+    trust(&format!("{old}{new}"));
+    site.setup("renew", true, "m1.bundle");
+    site.setup("renew --force", true, "m1.bundle");
+    trust(&new);
+    site.setup("renew", true, "m1.bundle");
+}
+
+#[test]
 fn wrong_arguments_and_bundles_are_refused_without_changes() {
     let (site, m1) = (Site::new(), member("m1"));
     site.setup("cluster m1=127.0.0.1 m2=127.0.0.1", false, "the same address");
