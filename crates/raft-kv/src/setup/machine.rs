@@ -96,7 +96,7 @@ impl Machine {
         Ok(Some((DROP_IN.into(), text)))
     }
 
-    /// Returns whether the member serves clients. One that waits for a majority does not.
+    /// Returns whether the member has begun to serve clients. It may have lost its leader since.
     pub fn is_serving(&self) -> bool {
         self.service.is_some() && property("SubState").is_ok_and(|state| state == "running")
     }

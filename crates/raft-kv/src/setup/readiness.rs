@@ -29,13 +29,18 @@ enum Stage {
 pub fn wait(machine: &Machine, bundle: &Bundle, may_found: bool) -> Result<String, String> {
     let name = &bundle.member.name;
     let (mut worked_at, mut shown_at) = (Instant::now(), Instant::now());
-    while !machine.is_serving() {
+    loop {
         if machine.has_failed()? {
             return Err(format!(
                 "{name} is installed, but has exited; see `journalctl -u raft-kv`"
             ));
         }
-        let line = match stage(probe::status(bundle, &bundle.member), name, may_found) {
+        let is_ready = machine.is_serving();
+        let status = probe::status(bundle, &bundle.member);
+        if is_ready && let Some(report) = report_of_ready(&status) {
+            return Ok(report);
+        }
+        let line = match stage(status, name, may_found) {
             Stage::Founding(missing) => {
                 return Ok(format!(
                     "The member does not serve yet: it waits for {missing}. Install their bundles, \
@@ -61,7 +66,17 @@ pub fn wait(machine: &Machine, bundle: &Bundle, may_found: bool) -> Result<Strin
         }
         thread::sleep(POLL_INTERVAL);
     }
-    Ok("The member is running.\n".to_owned())
+}
+
+/// Returns the report for a member that systemd calls ready, unless it has lost its leader since.
+fn report_of_ready(status: &Result<StatusResponse, ProbeError>) -> Option<String> {
+    match status {
+        Ok(status) => (status.leader != 0).then(|| "The member is running.\n".to_owned()),
+        // No failure, because the member may not have loaded its new certificates yet.
+        Err(error) => Some(format!(
+            "The member has started, but its state is unknown ({error}); run `raft-kv status`.\n"
+        )),
+    }
 }
 
 /// Interprets the status that the member `name` reports.
@@ -100,6 +115,13 @@ mod tests {
         };
         let lag = Lag { entries: 70, ..Lag::default() };
         StatusResponse { members: vec![member("m1", Some(lag)), member("m2", None)], leader }
+    }
+
+    #[test]
+    fn ready_member_without_a_leader_is_not_reported_as_running() {
+        assert_eq!(report_of_ready(&Ok(status(0, false))), None);
+        assert!(report_of_ready(&Ok(status(3, false))).unwrap().contains("is running"));
+        assert!(report_of_ready(&Err(ProbeError::Silent)).unwrap().contains("unknown"));
     }
 
     #[test]
