@@ -130,7 +130,9 @@ fn force(
         print(format!("discarded entry {index} and all later ones, because it needs a lost value"));
     };
     let on_loss = accepts_loss.then_some(&on_loss as _);
-    server::force_new_cluster(&best.locked, &others, report, &mut cluster, on_loss)
+    let forced = server::force_new_cluster(&best.locked, &others, report, &mut cluster, on_loss);
+    crate::restore::give_to_owner(best.path);
+    forced
 }
 
 fn check_same_cluster(survivors: &[Survivor<'_>]) -> Result<(), String> {

@@ -142,13 +142,7 @@ impl CheckedTarget {
         let (revision, keys) = (dataset.store.revision(), dataset.store.as_view().keys());
         write_directory(&self.member, dataset, &Interrupt::catch()?)?;
         let (path, cluster) = (self.member.data_dir().display(), self.member.cluster());
-        // Only a warning, because the data is complete, and root may lack this right in a container.
-        if let Err(error) = inherit_owner(&DataDir::new(self.member.data_dir())) {
-            cli::print_error(format_args!(
-                "Warning: cannot give the files to the owner of {path}: {error}. Run `chown -R` \
-                 unless the member runs as root."
-            ));
-        }
+        give_to_owner(self.member.data_dir());
         cli::print_error(format_args!(
             "Restored {keys} keys at revision {found} into {path}, as member {} of cluster {}.",
             cluster.own, cluster.id
@@ -205,7 +199,18 @@ fn warn_of_variable(flag: &str, used: Option<&str>) {
     }
 }
 
-/// Gives the files that root has restored to the owner and the group of the data directory.
+/// Gives the files that root has written to the owner and the group of the data directory.
+pub fn give_to_owner(path: &std::path::Path) {
+    // Only a warning, because the data is complete, and root may lack this right in a container.
+    if let Err(error) = DataDir::locate(path).and_then(|dir| inherit_owner(&dir)) {
+        cli::print_error(format_args!(
+            "Warning: cannot give the files to the owner of {}: {error}. Run `chown -R` unless the \
+             member runs as root.",
+            path.display()
+        ));
+    }
+}
+
 fn inherit_owner(dir: &DataDir) -> io::Result<()> {
     let owner = dir.root.metadata()?;
     if !geteuid().is_root() || owner.uid() == 0 {

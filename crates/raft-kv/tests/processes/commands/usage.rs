@@ -7,6 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use crate::support::cluster::{Cluster, Kind};
 use crate::support::command::{Run as _, assert_prints, client, put, raft_kv, stdout};
+use crate::support::ports::free_port;
 use crate::support::{block_on, print_note};
 
 #[test]
@@ -58,12 +59,19 @@ fn restore_as_root_keeps_the_owner_and_start_names_a_file_of_root() {
             (data.path().join("member"), format!("--data-dir={}", data.path().display()));
         stdout(client(&cluster, &format!("snapshot save {file}")).await);
         chown(data.path(), Some(USER), Some(USER)).unwrap();
-        raft_kv(&format!("snapshot restore {file} {flag}")).succeeds();
+        // `recover` dials this address, to check that the member has stopped.
+        let peer = format!("--initial-advertise-peer-urls=http://127.0.0.1:{}", free_port());
+        raft_kv(&format!("snapshot restore {file} {flag} {peer}")).succeeds();
         let owner = |path: &Path| path.metadata().map(|it| (it.uid(), it.gid())).unwrap();
         assert_eq!(owner(&files), (USER, USER));
-        for entry in files.read_dir().unwrap() {
-            assert_eq!(owner(&entry.unwrap().path()), (USER, USER));
-        }
+        let assert_owned = || {
+            for entry in files.read_dir().unwrap() {
+                assert_eq!(owner(&entry.unwrap().path()), (USER, USER));
+            }
+        };
+        assert_owned();
+        raft_kv(&format!("recover --new-cluster {}", data.path().display())).succeeds();
+        assert_owned();
         // The port is taken, so that a wrongly successful start exits too.
         let start = format!("server {flag} --listen-peer-urls={}", cluster.members[0].peer_url());
         for path in [files.join("LOCK"), files] {
