@@ -6,7 +6,8 @@ use prost::encoding::message::encode;
 use prost::encoding::{encoded_len_varint, key_len};
 use proto::mvccpb::{self, event::EventType};
 use std::collections::BTreeMap;
-use store::{Address, Change, ChangeRef, HasValues, KeyValue, Value};
+use std::sync::{Arc, Once, OnceLock};
+use store::{Address, Change, ChangeRef, HasValues, KeyValue, Purpose, Unreadable, Value};
 
 /// The number of the field `WatchResponse.events`.
 pub(crate) const EVENTS_FIELD: u32 = 11;
@@ -17,8 +18,17 @@ const KEPT_BYTES_MAX: usize = 4 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct EncodedEvents {
     /// Events by the address of the change, and whether they have the previous version.
-    events: BTreeMap<(Address, bool), Bytes>,
+    events: BTreeMap<(Address, bool), Arc<Encoding>>,
     bytes: usize,
+}
+
+/// The place for the bytes of an event. It has no reference to a value, which would keep its file.
+#[derive(Debug)]
+pub(crate) struct Encoding {
+    len: usize,
+    bytes: OnceLock<Bytes>,
+    /// Other readers of the event's values wait for the first one. No network thread does.
+    first_read: Once,
 }
 
 /// An event that is not encoded yet. It shares keys and values with the store.
@@ -33,7 +43,7 @@ pub(crate) struct Event {
 #[derive(Clone, Debug)]
 pub(crate) enum Field {
     Encoded(Bytes),
-    Unread(Box<Event>),
+    Unread(Box<Event>, Arc<Encoding>),
 }
 
 impl EncodedEvents {
@@ -46,27 +56,59 @@ impl EncodedEvents {
         with_prev: bool,
         bytes_max: usize,
     ) -> Option<Field> {
-        if let Some(event) = self.events.get(&(at, with_prev)) {
+        let known = self.events.get(&(at, with_prev));
+        if let Some(event) = known.and_then(|it| it.bytes.get()) {
             return (event.len() <= bytes_max).then(|| Field::Encoded(event.clone()));
         }
         let mut event = Event::of(change, with_prev);
-        if event.field_len() > bytes_max {
+        let len = event.field_len();
+        if len > bytes_max {
             return None;
         }
-        if event.unread_bytes() > 0 {
-            return Some(Field::Unread(Box::new(event)));
-        }
-        let event = event.encode();
-        self.bytes += event.len();
-        self.events.insert((at, with_prev), event.clone());
+        // A compaction may have removed the previous version since.
+        let known = known.filter(|it| it.len == len).cloned();
+        let encoding = known.unwrap_or_else(|| self.add((at, with_prev), len));
+        Some(match event.unread_bytes() {
+            0 => Field::Encoded(encoding.fill(event)),
+            _ => Field::Unread(Box::new(event), encoding),
+        })
+    }
+
+    fn add(&mut self, key: (Address, bool), len: usize) -> Arc<Encoding> {
+        let encoding = Arc::new(Encoding { len, bytes: OnceLock::new(), first_read: Once::new() });
+        self.bytes += len;
+        self.bytes -= self.events.insert(key, Arc::clone(&encoding)).map_or(0, |it| it.len);
         // Who reads old changes reads them alone.
         while self.bytes > KEPT_BYTES_MAX
             && let Some((_, oldest)) = self.events.pop_first()
         {
-            self.bytes -= oldest.len();
+            self.bytes -= oldest.len;
         }
-        Some(Field::Encoded(event))
+        encoding
     }
+}
+
+impl Encoding {
+    /// Returns the bytes of an event whose values were read, and keeps them for other watchers.
+    fn fill(&self, event: Event) -> Bytes {
+        let bytes = event.encode();
+        self.bytes.get_or_init(|| bytes).clone()
+    }
+}
+
+/// Reads the values of these events and encodes them, except those that another watcher has read.
+pub(crate) fn read_events(fields: &[Field], purpose: Purpose) -> Result<(), Unreadable> {
+    let Some((_, first)) = fields.iter().find_map(Field::unread) else { return Ok(()) };
+    let read = || {
+        let unread = fields.iter().filter_map(Field::unread).map(|it| (it.0.clone(), it.1));
+        let (mut events, encodings): (Vec<Event>, Vec<&Encoding>) = unread.unzip();
+        events.read_values(purpose)?;
+        encodings.iter().zip(events).for_each(|(encoding, event)| drop(encoding.fill(event)));
+        Ok(())
+    };
+    let mut result = None;
+    first.first_read.call_once(|| result = Some(read()));
+    result.unwrap_or_else(read)
 }
 
 impl Event {
@@ -108,15 +150,31 @@ impl Field {
     pub(crate) fn len(&self) -> usize {
         match self {
             Field::Encoded(bytes) => bytes.len(),
-            Field::Unread(event) => event.field_len(),
+            Field::Unread(_, encoding) => encoding.len,
         }
+    }
+
+    /// Returns the event unless it is encoded by now.
+    fn unread(&self) -> Option<(&Event, &Encoding)> {
+        let Field::Unread(event, encoding) = self else { return None };
+        encoding.bytes.get().is_none().then_some((event, encoding))
     }
 
     /// Returns the bytes of a field whose values were read.
     pub(crate) fn into_bytes(self) -> Bytes {
         match self {
             Field::Encoded(bytes) => bytes,
-            Field::Unread(event) => event.encode(),
+            Field::Unread(event, it) => it.bytes.get().cloned().unwrap_or_else(|| event.encode()),
+        }
+    }
+}
+
+impl HasValues for Field {
+    fn visit_values<'a>(&'a mut self, visit: &mut dyn FnMut(&'a mut Value)) {
+        if let Field::Unread(event, encoding) = self
+            && encoding.bytes.get().is_none()
+        {
+            event.visit_values(visit);
         }
     }
 }

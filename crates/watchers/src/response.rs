@@ -1,10 +1,10 @@
 //! Responses to a stream's client.
 
-use crate::encoded_events::Field;
+use crate::encoded_events::{Field, read_events};
 use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb::{ResponseHeader, WatchResponse};
-use store::{HasValues, Value};
+use store::{HasValues, Purpose, Unreadable, Value};
 
 /// A response, in one message or several.
 #[derive(Clone, Debug)]
@@ -35,11 +35,11 @@ impl From<WatchResponse> for Response {
 
 impl HasValues for Response {
     fn visit_values<'a>(&'a mut self, visit: &mut dyn FnMut(&'a mut Value)) {
-        for field in &mut self.events {
-            if let Field::Unread(event) = field {
-                event.visit_values(visit);
-            }
-        }
+        self.events.visit_values(visit);
+    }
+
+    fn read_values(&mut self, purpose: Purpose) -> Result<(), Unreadable> {
+        read_events(&self.events, purpose)
     }
 }
 

@@ -2,7 +2,11 @@
 
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
-use store::{Command, Compact, CostLimits, DeleteRange, Put, Store};
+use std::sync::Arc;
+use store::{
+    Cache, Command, Compact, CostLimits, DeleteRange, HasValues, Purpose, Put, Scratch, Store,
+    ValueFile,
+};
 use watchers::{Hub, Limits, Next, Now, Piece, Step, StreamId};
 
 const LIMITS: Limits = Limits {
@@ -181,4 +185,35 @@ fn long_revision_comes_in_small_pieces_or_is_too_large_without_fragments() {
     assert!(matches!(response.last(), Some(Step::Unsendable(0, None))));
     let now = Now { view: &world.store.view(), header: Default::default() };
     assert!(world.hub.cancel_unsendable(whole, (0, None), &now).unwrap().canceled);
+}
+
+struct Memory;
+
+impl Scratch for Memory {
+    fn store(&self, bytes: &[u8]) -> std::io::Result<Arc<dyn ValueFile>> {
+        Ok(Arc::new(bytes::Bytes::copy_from_slice(bytes)))
+    }
+}
+
+#[test]
+fn watchers_of_a_change_read_its_uncached_previous_value_once() {
+    let cache = Cache::with_scratch(Box::new(Memory), 0);
+    let mut world = World { store: Store::with_cache(&cache), ..World::new() };
+    let costs = CostLimits { separate_bytes_min: Some(512), ..CostLimits::default() };
+    world.store.set_cost_limits(costs.sliced());
+    (0..100).for_each(|n| world.put(&format!("a/{n}"), 1000));
+    cache.spill().unwrap();
+    let create = pb::WatchCreateRequest { prev_kv: true, ..prefix("a") };
+    let [first, second, late] = [(); 3].map(|()| world.watch(1, &create));
+    world.put("a/0", 1);
+    world.advance();
+    let read = [first, second].map(|stream| world.next(stream)).map(|next| {
+        let Next::Unread(mut response) = next else { panic!("the value is not cached") };
+        response.read_values(Purpose::Scan).unwrap();
+        response.decode()
+    });
+    assert_eq!(cache.usage().disk_reads, 1);
+    let (messages, _) = world.drain(late);
+    assert_eq!(messages[0].events[0].prev_kv.as_ref().unwrap().value, vec![7; 1000]);
+    assert_eq!(read, [messages.clone(), messages]);
 }
