@@ -42,10 +42,10 @@ pub async fn follow(member: Arc<Shared>, inbox: NodeInbox) {
 /// between once and twice its size.
 fn free_memory(member: &Shared) -> isize {
     let (limit, view) = (member.setup.memory().limit, &member.published.load().view);
-    let Usage { unwritten, cached, .. } = view.cache().usage();
+    let Usage { unwritten, cached, headers, .. } = view.cache().usage();
     let estimate = || {
         let budgets = member.resources.shares.all_used() as u64;
-        MEMORY_BASE_BYTES + view.memory() * 3 / 2 + unwritten + cached + budgets
+        MEMORY_BASE_BYTES + view.memory() * 3 / 2 + unwritten + cached + headers + budgets
     };
     let resident = process_stats::resident_bytes().unwrap_or_else(estimate);
     let expected = member.resources.shares.connections_before_a_response() * FIRST_RESPONSE_BYTES;

@@ -103,7 +103,7 @@ impl Page {
         let usage = view.cache().usage();
         self.gauge("raftkv_store_memory_bytes", "Memory of the keys and the short values.", view.memory());
         self.gauge("raftkv_value_cache_capacity_bytes", "Memory for long values.", usage.capacity);
-        self.gauge("raftkv_value_cache_bytes", "Memory of the long values that are also on disk.", usage.cached);
+        self.gauge("raftkv_value_cache_bytes", "Memory of the long values that are also on disk, and of their dictionaries.", usage.cached + usage.headers);
         self.gauge("raftkv_values_unwritten_bytes", "Memory of the long values that wait for a checkpoint.", usage.unwritten);
         self.gauge("raftkv_values_lost", "Values that are corrupt here, and that no member has supplied.", view.cache().lost().len() as u64);
         self.counter("raftkv_value_disk_reads_total", "Long values that were read from the disk.", usage.disk_reads as f64);
