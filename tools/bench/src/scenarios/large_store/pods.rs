@@ -18,7 +18,7 @@ use crate::scenarios::kubernetes::{self, PAGE_KEYS, STORED_PREFIX, stored_key};
 use crate::settings::ScenarioSizes;
 use crate::site::{Site, block_on};
 use crate::system::System;
-use crate::{interrupt, pod, report};
+use crate::{interrupt, measure, pod, proc, report};
 
 const PUTS_IN_FLIGHT: usize = 64;
 /// Puts between two lines of progress and two checks of the free space.
@@ -93,16 +93,28 @@ fn fill(site: &mut Site<'_>) -> Result<Vec<Figure>> {
         })?;
     }
     let seconds = site.sample()?.since(&before).seconds;
-    // The last checkpoint belongs to the cost of the puts.
-    interrupt::sleep(site.sizes.window)?;
+    // The last checkpoints belong to the cost of the puts.
+    let written_bytes = value_bytes - settled_unwritten_bytes(site)?;
     let cpu_micros = site.sample()?.since(&before).cpu_micros;
-    let ratio = value_bytes / site.cluster.data_file_bytes() as f64;
+    let ratio = written_bytes.max(0.0) / site.cluster.data_file_bytes() as f64;
     Ok(vec![
         Figure::rate("fill, puts/s", total as f64 / seconds),
         Figure::new("CPU µs per put of the fill", cpu_micros / total as f64, short),
         Figure { show: short, ..Figure::rate("values relative to the data files", ratio) },
         Figure::new("size on disk", site.cluster.directory_bytes() as f64, bytes),
     ])
+}
+
+/// Waits until the data files stop changing, and returns the bytes of the values that only the log has.
+fn settled_unwritten_bytes(site: &Site<'_>) -> Result<f64> {
+    loop {
+        let before = site.cluster.data_file_bytes();
+        interrupt::sleep(site.sizes.window)?;
+        if site.cluster.data_file_bytes() == before {
+            let page = measure::page(&site.endpoints[0], "/metrics")?;
+            return Ok(proc::metric(&page, "raftkv_values_unwritten_bytes").unwrap_or(0.0));
+        }
+    }
 }
 
 /// Adds a second and a third member.
