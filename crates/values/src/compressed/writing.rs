@@ -78,6 +78,21 @@ impl Compressor {
         Some(Compressor { compression, dictionary, context, lens, parts })
     }
 
+    /// Compresses values that are all in memory, and returns the result of [`Compressor::finish`].
+    pub fn all(
+        compression: Compression,
+        values: &[Bytes],
+        start: u64,
+    ) -> Option<(HeaderPlace, Vec<Vec<u8>>)> {
+        // Up to 16 samples, and few of a short list, so that a failed trial costs little.
+        let step = values.len().div_ceil(16).max(8);
+        let samples = Vec::from_iter(values.iter().rev().step_by(step).cloned());
+        let bytes = values.iter().map(|value| value.len() as u64).sum();
+        let mut compressor = Compressor::new(compression, &samples, bytes)?;
+        compressor.add(values);
+        compressor.finish(start)
+    }
+
     /// Adds the next values, and returns the bytes that compressing them has saved.
     pub fn add(&mut self, values: &[Bytes]) -> usize {
         let longest = values.iter().map(Bytes::len).max().unwrap_or(0);

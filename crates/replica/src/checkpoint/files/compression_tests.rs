@@ -126,7 +126,7 @@ fn repair_needs_space_only_for_the_compressed_file() {
 fn members_with_different_compressors_replace_each_others_corrupt_files() {
     let other = Compression { level: -5, sector_bytes: 512 };
     let [own, other] = [Compression::default(), other].map(|it| member(text, NEW, it));
-    let (mut manifest, of_other) = (own.kept[0].clone(), &other.kept[0]);
+    let (manifest, of_other) = (own.kept[0].clone(), &other.kept[0]);
     assert_eq!(manifest.store, of_other.store);
     assert_ne!(manifest.files[0].digest, of_other.files[0].digest);
     destroy_sector(&own.disk, &manifest.files[0], 0);
@@ -134,8 +134,7 @@ fn members_with_different_compressors_replace_each_others_corrupt_files() {
     let sources: [Source<'_>; 1] = [&|request| Some(serve_pieces(&other.disk, None, request))];
     let mut fetcher = DataFileFetcher::new(&own.disk, &sources, false);
     assert!(fetcher.complete_own(&manifest, &mut drop).unwrap());
-    manifest.files[0] = of_other.files[0].clone();
-    assert_eq!(open(&own.disk).0.kept, [manifest]);
+    assert!(open(&own.disk).0.kept[0].files[0].compressed.is_some());
     assert_eq!(faults(&own.disk, text), (0, 0));
 }
 
@@ -166,4 +165,26 @@ fn checkpoint_from_before_compression_is_repaired_from_compressed_twins() {
     assert!(fetcher.complete_own(manifest, &mut drop).unwrap());
     assert_eq!(open(&own.disk).0.kept, own.kept);
     assert_eq!(faults(&own.disk, text), (0, 0));
+}
+
+#[test]
+fn twins_are_combined_unless_their_corrupt_parts_overlap() {
+    // A compressed file of these has two chunks.
+    let value: fn(u64) -> Vec<u8> = |key| [&noise(key)[..1400], &[b'.'; 600]].concat();
+    let different = Compression { level: 2, sector_bytes: 512 };
+    for (own_level, other_level) in [(OLD, NEW), (NEW, OLD), (NEW, NEW)] {
+        for (percent, is_repaired) in [(30, true), (85, false)] {
+            let own = member(value, own_level, Compression::default());
+            let other = member(value, other_level, different);
+            let [file, twin] = [&own, &other].map(|it| &it.kept[0].files[0]);
+            assert_ne!(file.digest, twin.digest);
+            destroy_sector(&own.disk, file, percent * file.len / 100);
+            destroy_sector(&other.disk, twin, 70_000);
+            let sources: [Source<'_>; 1] =
+                [&|request| Some(serve_pieces(&other.disk, None, request))];
+            let mut fetcher = DataFileFetcher::new(&own.disk, &sources, true);
+            assert!(fetcher.complete_own(&own.kept[0], &mut drop).unwrap());
+            assert_eq!(faults(&own.disk, value) == (0, 0), is_repaired, "{own_level:?} {percent}");
+        }
+    }
 }

@@ -17,6 +17,7 @@ pub(crate) mod manifest;
 pub(crate) mod names;
 pub(crate) mod pieces;
 pub(crate) mod reading;
+mod twins;
 mod value_files;
 mod write;
 

@@ -1,31 +1,22 @@
 //! Checkpoint files as pieces: reading them for another member, and
 //! completing a checkpoint with them.
-//!
-//! Members that compress differently have *twins*: files with equal blocks and values, and different
-//! digests. A twin replaces a corrupt file that no source has.
 
 use crate::checkpoint::files::incoming::CHUNK_BYTES_MAX;
 use crate::checkpoint::files::manifest;
 use crate::checkpoint::files::names::{ARRIVING, OBSOLETE, OUTVOTED, SET_ASIDE, data_name};
 use crate::checkpoint::files::reading::check_file;
-use crate::checkpoint::files::value_files::{check_blocks, read_blocks, stored_versions};
+use crate::checkpoint::files::twins::{self, CHECKED_BYTES, FILE_BYTES_MAX};
+use crate::checkpoint::files::value_files::check_blocks;
 use crate::disk::pieces::source::{Report, Source};
-use crate::state::feature_level::FeatureLevel;
 use prost::Message as _;
 use raft::{Index, LogBase};
 use std::collections::BTreeMap;
 use std::io;
-use store::Purpose;
 use wal::{
     CheckedWriter, ContentId, Disk, DiskFile, MemoryDisk, read_checked_file, read_checked_part,
 };
 use wire::checkpoint::{DataFile, Manifest};
 use wire::peer::{Chunk, ChunkRequest, PieceRequest};
-
-/// Bytes of a file that share one checksum.
-const CHECKED_BYTES: usize = 64 << 10;
-/// Maximum length of a file that a source may send: the limit of a protobuf message.
-const FILE_BYTES_MAX: u64 = 2 << 30;
 
 /// Returns whether a majority has contradicted the state in this directory.
 pub(crate) fn is_outvoted<D: Disk>(disk: &D) -> bool {
@@ -94,8 +85,8 @@ pub(crate) struct DataFileFetcher<'a, D: Disk> {
     sources: &'a [Source<'a>],
     /// Whether each data file that was examined is now intact in the directory.
     is_intact: BTreeMap<u64, bool>,
-    /// The twins that were fetched, by the digest of the file that each replaces.
-    twins: BTreeMap<u64, DataFile>,
+    /// The files that were rebuilt from [`twins`], by the digest of the file that each replaces.
+    rebuilt: BTreeMap<u64, DataFile>,
     /// The sources' files with separate values, by the digests of their blocks and their own, once
     /// a twin was needed.
     offered: Option<BTreeMap<(u64, u64), DataFile>>,
@@ -105,13 +96,13 @@ pub(crate) struct DataFileFetcher<'a, D: Disk> {
 
 impl<'a, D: Disk> DataFileFetcher<'a, D> {
     pub(crate) fn new(disk: &'a D, sources: &'a [Source<'a>], checks_values: bool) -> Self {
-        let (is_intact, twins, offered) = Default::default();
-        DataFileFetcher { disk, sources, is_intact, twins, offered, checks_values }
+        let (is_intact, rebuilt, offered) = Default::default();
+        DataFileFetcher { disk, sources, is_intact, rebuilt, offered, checks_values }
     }
 
     /// Fetches the corrupt and missing data files of a checkpoint, durably. Returns whether it is
     /// complete. Continues after a file that no source has, because other sources may come later.
-    /// The manifest then names the twins in place of their files.
+    /// The manifest then names the rebuilt files in place of the corrupt ones.
     pub(crate) fn complete(
         &mut self,
         manifest: &mut Manifest,
@@ -126,10 +117,10 @@ impl<'a, D: Disk> DataFileFetcher<'a, D> {
                         || !self.checks_values
                         || check_file(self.disk, &data_name(file.digest), &mut buffer).is_ok());
                 let is_whole = is_whole || self.fetch(file, report)?;
-                if !is_whole {
-                    self.fetch_twin(file, manifest.cluster_id, report)?;
-                }
                 self.is_intact.insert(file.digest, is_whole || is_usable);
+                if !is_whole {
+                    self.rebuild(file, manifest.cluster_id, report)?;
+                }
             }
         }
         // Values that this member has lost may be intact in a source's copy of their old file.
@@ -138,21 +129,15 @@ impl<'a, D: Disk> DataFileFetcher<'a, D> {
                 && check_file(self.disk, &data_name(origin.digest), &mut buffer).is_err()
                 && !self.fetch(origin, report)?
             {
-                self.fetch_twin(origin, manifest.cluster_id, report)?;
+                self.rebuild(origin, manifest.cluster_id, report)?;
             }
         }
-        let level = FeatureLevel(manifest.feature_level);
-        if level < FeatureLevel::COMPRESSED_VALUES {
-            for file in manifest.files.iter().chain(manifest::origins(manifest)) {
-                self.decompress_twin(file, report)?;
-            }
-        }
-        self.name_twins(&mut manifest.files, level);
-        manifest.store.iter_mut().for_each(|store| self.name_twins(&mut store.origins, level));
+        self.name_rebuilt(&mut manifest.files);
+        manifest.store.iter_mut().for_each(|store| self.name_rebuilt(&mut store.origins));
         Ok(manifest.files.iter().all(|file| self.is_intact[&file.digest]))
     }
 
-    /// Does the same for one of the directory's manifests, and rewrites that if it names twins.
+    /// Does the same for one of the directory's manifests, and rewrites that if it has changed.
     pub(crate) fn complete_own(&mut self, own: &Manifest, report: Report<'_>) -> io::Result<bool> {
         let mut manifest = own.clone();
         let is_complete = self.complete(&mut manifest, report)?;
@@ -171,7 +156,7 @@ impl<'a, D: Disk> DataFileFetcher<'a, D> {
         let name = manifest::name(Index(manifest.index));
         // A file from an interrupted transfer may have a name that is not durable yet.
         self.disk.sync_directory()?;
-        self.store(&name, &manifest.encode_to_vec())?;
+        self.store(Some(&name), &manifest.encode_to_vec())?;
         report(name);
         Ok(())
     }
@@ -183,77 +168,52 @@ impl<'a, D: Disk> DataFileFetcher<'a, D> {
         let fetch = |sources| fetch_file(sources, 0, Some(file.digest));
         let found = attempts.find_map(|sources| fetch(sources).filter(|(id, _)| *id == expected));
         let Some((_, content)) = found else { return Ok(false) };
-        self.store(&data_name(file.digest), &content)?;
+        self.store(None, &content)?;
         report(data_name(file.digest));
         Ok(true)
     }
 
-    /// Fetches a twin of a file, if a source has one with all values.
-    fn fetch_twin(&mut self, file: &DataFile, cluster: u64, report: Report<'_>) -> io::Result<()> {
-        if file.blocks_len == 0 {
+    /// Rebuilds a file, if the sources have twins of it, and each value is intact in some copy.
+    fn rebuild(&mut self, file: &DataFile, cluster: u64, report: Report<'_>) -> io::Result<()> {
+        if file.blocks_len == 0 || self.rebuilt.contains_key(&file.digest) {
             return Ok(());
         }
         let offered = self.offered.get_or_insert_with(|| value_files_of(self.sources, cluster));
         let alike = offered.range((file.blocks_digest, 0)..=(file.blocks_digest, u64::MAX));
-        let twins =
-            alike.map(|it| it.1).filter(|it| it.digest != file.digest && it.lost.is_empty());
-        for twin in Vec::from_iter(twins.cloned()) {
-            let is_here = check_file(self.disk, &data_name(twin.digest), &mut Vec::new()).is_ok();
-            // A manifest does not list the lost values that its own store no longer needs.
-            if (is_here || self.fetch(&twin, report)?)
-                && let Ok(all) =
-                    stored_versions(self.disk, &twin, &vec![u64::MAX; file.blocks.len()])
-                && all.iter().all(|(value, _)| value.read(Purpose::Rewrite).is_ok())
-            {
-                self.is_intact.insert(twin.digest, true);
-                self.twins.insert(file.digest, twin);
-                break;
-            }
+        let twins = Vec::from_iter(alike.map(|it| it.1).filter(|it| it.digest != file.digest));
+        if !twins.is_empty()
+            && let Some((content, compressed)) =
+                twins::combine(self.disk, file, &twins, self.sources)
+        {
+            let ContentId { digest, len } = self.store(None, &content)?;
+            let (lost, origins) = Default::default();
+            let rebuilt = DataFile { digest, len, compressed, lost, origins, ..file.clone() };
+            self.is_intact.insert(digest, true);
+            self.rebuilt.insert(file.digest, rebuilt);
+            report(data_name(digest));
         }
         Ok(())
     }
 
-    /// Restores an uncompressed file from its compressed twin, if one was fetched. A manifest from
-    /// before compression may not name that twin.
-    fn decompress_twin(&mut self, file: &DataFile, report: Report<'_>) -> io::Result<()> {
-        let Some(twin) = self.twins.get(&file.digest).filter(|it| it.compressed.is_some()) else {
-            return Ok(());
-        };
-        let mut writer = CheckedWriter::new(self.disk.create(ARRIVING)?);
-        writer.write(read_blocks(self.disk, twin, &mut Vec::new())?)?;
-        for (value, _) in stored_versions(self.disk, twin, &vec![u64::MAX; file.blocks.len()])? {
-            writer.write(&value.read(Purpose::Rewrite)?)?;
-        }
-        // The digest differs if the file has zeros for lost values.
-        if writer.finish()?.digest != file.digest {
-            return self.disk.remove(ARRIVING);
-        }
-        self.disk.rename(ARRIVING, &data_name(file.digest))?;
-        self.disk.sync_directory()?;
-        self.twins.remove(&file.digest);
-        self.is_intact.insert(file.digest, true);
-        report(data_name(file.digest));
-        Ok(())
-    }
-
-    /// Replaces files and origins by their twins, as far as a manifest of this level may name those.
-    fn name_twins(&self, files: &mut [DataFile], level: FeatureLevel) {
+    /// Replaces files and origins by the rebuilt ones.
+    fn name_rebuilt(&self, files: &mut [DataFile]) {
         for file in files {
-            self.name_twins(&mut file.origins, level);
-            if let Some(twin) = self.twins.get(&file.digest)
-                && (twin.compressed.is_none() || level >= FeatureLevel::COMPRESSED_VALUES)
-            {
-                *file = DataFile { reachable: std::mem::take(&mut file.reachable), ..twin.clone() };
+            self.name_rebuilt(&mut file.origins);
+            if let Some(rebuilt) = self.rebuilt.get(&file.digest) {
+                let reachable = std::mem::take(&mut file.reachable);
+                let is_incompressible = file.is_incompressible;
+                *file = DataFile { reachable, is_incompressible, ..rebuilt.clone() };
             }
         }
     }
 
-    fn store(&self, name: &str, content: &[u8]) -> io::Result<()> {
+    /// Stores a file, durably. Without a `name` it is a data file, which is named by its digest.
+    fn store(&self, name: Option<&str>, content: &[u8]) -> io::Result<ContentId> {
         let mut writer = CheckedWriter::new(self.disk.create(ARRIVING)?);
         writer.write(content)?;
-        writer.finish()?;
-        self.disk.rename(ARRIVING, name)?;
-        self.disk.sync_directory()
+        let id = writer.finish()?;
+        self.disk.rename(ARRIVING, name.unwrap_or(&data_name(id.digest)))?;
+        self.disk.sync_directory().map(|()| id)
     }
 }
 

@@ -105,6 +105,11 @@ pub(super) fn stored_versions<D: Disk>(
         .map_err(|error| damaged(&error.to_string()))
 }
 
+/// Returns the masks that select all records of a file, reachable or not.
+pub(super) fn all_records(file: &DataFile) -> Vec<u64> {
+    vec![u64::MAX; file.blocks.len()]
+}
+
 /// Returns the hash of a file's blocks. The file's own checksums would mix them with values.
 pub(super) fn digest_of_blocks(blocks: &[u8]) -> u64 {
     Hasher::new(blocks.len() as u64).bytes(blocks).finish()
