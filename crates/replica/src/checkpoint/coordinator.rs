@@ -548,7 +548,7 @@ impl Checkpoints {
     }
 
     fn end_write(&mut self, context: &Context, written: &Written) {
-        self.bytes = written.bytes_in_all;
+        self.bytes = written.plain_bytes;
         self.writing.end();
         if !self.writing.has_queued() {
             self.sizes.note_written();

@@ -105,6 +105,8 @@ pub struct Written {
     pub bytes: u64,
     /// Bytes of all its data files.
     pub bytes_in_all: u64,
+    /// The same without compression. The log is measured against this, because it is uncompressed.
+    pub plain_bytes: u64,
     /// Whether it was written because something on the disk is damaged: what was there before is needed no more.
     pub repairs: bool,
     /// Whether another checkpoint would free more, because there was no space or time to rewrite all

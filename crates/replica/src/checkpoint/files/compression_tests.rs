@@ -46,7 +46,10 @@ fn frozen(store: &Store, feature_level: FeatureLevel) -> FrozenState {
 /// Returns the bytes of the data files that the work has written.
 fn write(files: &mut Files, work: CheckpointWork) -> u64 {
     match files.carry_out(work, &mut |_| Ok(false)) {
-        Ok(Some(CheckpointEvent::Written(written, _))) => written.bytes,
+        Ok(Some(CheckpointEvent::Written(written, _))) => {
+            assert!(written.plain_bytes > KEYS * 1000, "{written:?}");
+            written.bytes
+        }
         other => panic!("{other:?}"),
     }
 }

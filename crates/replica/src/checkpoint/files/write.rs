@@ -106,6 +106,7 @@ impl<D: Disk> CheckpointFiles<D> {
         let NewFiles { files, moves, .. } = new;
         let sum = |files: &[DataFile]| files.iter().map(|file| file.len).sum();
         let (bytes, bytes_in_all) = (sum(&files[kept..]), sum(&files));
+        let plain_bytes = files.iter().map(plain_len).sum();
         let digests = files.iter().map(|file| file.digest).collect();
         let rest = manifest::encode_store(&store, digest);
         if !store.is_remainder_intact() {
@@ -137,6 +138,7 @@ impl<D: Disk> CheckpointFiles<D> {
             oldest,
             bytes,
             bytes_in_all,
+            plain_bytes,
             repairs,
             can_free_more,
             moved,
