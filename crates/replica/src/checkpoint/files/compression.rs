@@ -9,8 +9,6 @@ use wire::checkpoint::{CompressedValues, DataFile};
 
 /// The sixteenths of a file from which samples are taken. Every prefix is spread over the file.
 const SAMPLED: [usize; 16] = [8, 0, 12, 4, 14, 6, 10, 2, 15, 7, 11, 3, 13, 5, 9, 1];
-/// Bytes after which no further sample is read.
-const SAMPLED_BYTES_MAX: usize = 1 << 20;
 
 /// Returns the length that a file would have without compression, which is equal at all members.
 pub(super) fn plain_len(file: &DataFile) -> u64 {
@@ -43,17 +41,15 @@ pub(super) fn describe(place: HeaderPlace, plain_len: u64) -> CompressedValues {
 
 /// Reads some values of these blocks. An unreadable one is zeros, as in the file.
 pub(super) fn samples(blocks: &[CheckpointBlock<'_>]) -> Vec<Bytes> {
-    let (mut samples, mut taken, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let (mut samples, mut taken) = (Vec::new(), Vec::new());
     for nth in SAMPLED.map(|part| part * blocks.len() / SAMPLED.len()) {
         // The value that has filled a block tends to be of the kind that has most of the bytes.
-        if bytes < SAMPLED_BYTES_MAX
-            && !taken.contains(&nth)
+        if !taken.contains(&nth)
             && let Some(value) = blocks.get(nth).and_then(|block| block.values().pop())
         {
             let len = value.stub.len as usize;
             samples.push(value.read(Purpose::Rewrite).unwrap_or_else(|_| vec![0; len].into()));
             taken.push(nth);
-            bytes += len;
         }
     }
     samples
