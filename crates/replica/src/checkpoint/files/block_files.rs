@@ -1,7 +1,7 @@
 //! Writes blocks to new data files: first the records of all, then their separate values.
 
 use crate::checkpoint::files::CheckpointFiles;
-use crate::checkpoint::files::compression::{describe, samples};
+use crate::checkpoint::files::compression::{compressor_for, describe};
 use crate::checkpoint::files::loader::malformed;
 use crate::checkpoint::files::names::{UNFINISHED, data_name};
 use crate::checkpoint::files::reading::check_file;
@@ -9,7 +9,7 @@ use crate::checkpoint::files::value_files::digest_of_blocks;
 use crate::checkpoint::work::Pace;
 use bytes::Bytes;
 use std::io;
-use store::{Checkpoint, CheckpointBlock, Compression, Compressor, Moves};
+use store::{Checkpoint, CheckpointBlock, Compression, Moves};
 use wal::{CheckedWriter, ContentId, Disk};
 use wire::checkpoint::DataFile;
 
@@ -157,10 +157,7 @@ fn write_values(
 ) -> io::Result<Option<Abort>> {
     let blocks = Vec::from_iter(blocks.iter().copied().filter(|block| block.value_bytes() > 0));
     let bytes = blocks.iter().map(CheckpointBlock::value_bytes).sum();
-    let worthwhile = compression.filter(|it| bytes > it.sector_bytes);
-    if let Some(mut compressor) =
-        worthwhile.and_then(|it| Compressor::new(it, &samples(&blocks), bytes))
-    {
+    if let Some(mut compressor) = compressor_for(&blocks, compression) {
         let mut lost = Vec::new();
         for block in &blocks {
             match values_of(block, purpose, &mut lost)? {

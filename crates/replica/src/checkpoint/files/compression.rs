@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use std::sync::Arc;
 use store::{
-    Cache, CheckpointBlock, CompressedFile, HeaderPlace, Purpose, Stub, ValueFile, ValueSection,
+    Cache, CheckpointBlock, CompressedFile, Compression, Compressor, HeaderPlace, Purpose, Stub,
+    ValueFile, ValueSection,
 };
 use wire::checkpoint::{CompressedValues, DataFile};
 
@@ -39,8 +40,18 @@ pub(super) fn describe(place: HeaderPlace, plain_len: u64) -> CompressedValues {
     CompressedValues { plain_len, header_offset, copy_offset, header_len: len, header_crc: crc }
 }
 
+/// Returns a compressor for the values of these blocks, unless they are too few or hardly compress.
+pub(super) fn compressor_for(
+    blocks: &[CheckpointBlock<'_>],
+    compression: Option<Compression>,
+) -> Option<Compressor> {
+    let blocks = Vec::from_iter(blocks.iter().copied().filter(|block| block.value_bytes() > 0));
+    let bytes = blocks.iter().map(CheckpointBlock::value_bytes).sum();
+    Compressor::new(compression.filter(|it| bytes > it.sector_bytes)?, &samples(&blocks), bytes)
+}
+
 /// Reads some values of these blocks. An unreadable one is zeros, as in the file.
-pub(super) fn samples(blocks: &[CheckpointBlock<'_>]) -> Vec<Bytes> {
+fn samples(blocks: &[CheckpointBlock<'_>]) -> Vec<Bytes> {
     let (mut samples, mut taken) = (Vec::new(), Vec::new());
     for nth in SAMPLED.map(|part| part * blocks.len() / SAMPLED.len()) {
         // The value that has filled a block tends to be of the kind that has most of the bytes.

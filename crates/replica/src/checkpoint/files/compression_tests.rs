@@ -92,8 +92,9 @@ fn defragmenting_converts_old_files_once_and_leaves_random_values_as_they_are() 
         let written = [OLD, NEW, NEW].map(|level| {
             write(&mut files, CheckpointWork::Reclaim(frozen(state.store(), level), Vec::new()))
         });
-        assert!(matches!(written, [0, bytes, 0] if bytes > 0), "{written:?}");
-        assert_eq!(written[1] < KEYS * 500, compresses, "{written:?}");
+        assert!(matches!(written, [0, bytes, 0] if bytes < KEYS * 500), "{written:?}");
+        assert_eq!(written[1] > 0, compresses, "{written:?}");
+        assert!(files.kept[0].files.iter().all(|file| file.is_incompressible != compresses));
         assert_eq!(disk.names().unwrap() != names, compresses);
         assert_eq!(faults(&disk, value), (0, 0));
     }

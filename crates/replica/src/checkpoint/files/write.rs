@@ -2,7 +2,7 @@
 
 use crate::checkpoint::digests::{Divergence, StateDigest, Verdict};
 use crate::checkpoint::files::block_files::{Abort, NewFiles, Purpose, stored_len};
-use crate::checkpoint::files::compression::plain_len;
+use crate::checkpoint::files::compression::{compressor_for, plain_len};
 use crate::checkpoint::files::file_check::{check_data_file, content_id};
 use crate::checkpoint::files::names::data_name;
 use crate::checkpoint::files::reading::check_file;
@@ -248,10 +248,7 @@ impl<D: Disk> CheckpointFiles<D> {
         for file in before {
             let of_file = find_blocks(file, blocks);
             let needed = of_file.iter().flatten().map(|at| stored_len(&blocks[*at].1));
-            let is_old =
-                file.blocks_len > 0 && file.compressed.is_none() && !file.is_incompressible;
-            let is_convertible = is_old && new.compression.is_some();
-            uses.push(FileUse { len: plain_len(file), needed: needed.sum(), is_convertible });
+            uses.push(FileUse::of(file, needed.sum(), new.compression.is_some()));
             found.push(of_file);
             pace(0)?;
         }
@@ -267,7 +264,11 @@ impl<D: Disk> CheckpointFiles<D> {
             !sparse.is_empty() && sparse.len() < sparse_files(purpose, &uses, u64::MAX).len();
         for (nth, (file, found)) in before.iter().zip(found).enumerate() {
             let of_file = || found.iter().flatten().map(|at| &blocks[*at].1);
-            let is_kept = !sparse.contains(&nth)
+            let is_incompressible = sparse.contains(&nth)
+                && uses[nth].is_convertible
+                && !uses[nth].has_worthwhile_part()
+                && compressor_for(&Vec::from_iter(of_file().copied()), new.compression).is_none();
+            let is_kept = (is_incompressible || !sparse.contains(&nth))
                 && (purpose != Purpose::Repair
                     || self.survives_repair(file, (corrupt, before.len() - nth), &mut buffer))
                 && self.is_read_by(of_file(), file, new);
@@ -275,7 +276,7 @@ impl<D: Disk> CheckpointFiles<D> {
                 let reachable = found.iter().map(|at| at.map_or(0, |at| blocks[at].1.reachable()));
                 let mut kept = DataFile { reachable: reachable.collect(), ..file.clone() };
                 kept.lost.retain(|address| of_file().any(|block| block.needs(*address)));
-
+                kept.is_incompressible |= is_incompressible;
                 new.files.push(kept);
                 Place::Kept
             } else if uses[nth].needed >= self.file_bytes / SMALL_FILE_PART {
@@ -381,6 +382,17 @@ struct FileUse {
     is_convertible: bool,
 }
 
+impl FileUse {
+    fn of(file: &DataFile, needed: u64, may_compress: bool) -> FileUse {
+        let is_old = file.blocks_len > 0 && file.compressed.is_none() && !file.is_incompressible;
+        FileUse { len: plain_len(file), needed, is_convertible: is_old && may_compress }
+    }
+
+    fn has_worthwhile_part(self) -> bool {
+        self.len.saturating_sub(self.needed) > self.len / WORTHWHILE_PART
+    }
+}
+
 /// Returns the files that are to be written anew: those of which less than a quarter is needed, and the sparsest of the others
 /// until half of all bytes are.
 ///
@@ -397,8 +409,8 @@ fn sparse_files(purpose: Purpose, files: &[FileUse], mut bytes_max: u64) -> BTre
     sparsest.sort_by_key(|(_, file)| 1024 * file.needed / file.len.max(1));
     let mut sparse = BTreeSet::new();
     for (nth, file) in sparsest {
-        let is_worthwhile = purpose == Purpose::Reclaim
-            && (file.is_convertible || dead_of(file) > file.len / WORTHWHILE_PART);
+        let is_worthwhile =
+            purpose == Purpose::Reclaim && (file.is_convertible || file.has_worthwhile_part());
         if (is_worthwhile || 4 * file.needed < file.len || dead > needed)
             && file.needed <= bytes_max
         {
