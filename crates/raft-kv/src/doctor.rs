@@ -86,7 +86,7 @@ pub fn examine(dir: &DataDir, mut diagnosis: Diagnosis) -> Examination {
 }
 
 /// Adds the separate values, which a start does not read.
-fn with_values(
+pub fn with_values(
     disk: &FileDisk,
     Examination { mut damages, mut outlook }: Examination,
 ) -> Examination {
@@ -165,11 +165,16 @@ fn outlook(diagnosis: &Diagnosis, cluster: Option<&Cluster>) -> String {
         _ if damages.is_empty() => {
             format!("no corruption found; the member will resume after entry {held}")
         }
-        _ => format!(
-            "the corrupt files are not needed; the member will resume after entry {held} with no \
-             data loss"
-        ),
+        _ => harmless_outlook(diagnosis),
     }
+}
+
+/// Describes the next start of a member that needs none of its corrupt files.
+pub fn harmless_outlook(Diagnosis { held, .. }: &Diagnosis) -> String {
+    format!(
+        "the corrupt files are not needed; the member will resume after entry {held} with no data \
+         loss"
+    )
 }
 
 fn fail(why: impl std::fmt::Display) -> ExitCode {

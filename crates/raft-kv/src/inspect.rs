@@ -78,9 +78,19 @@ fn inspect(
     let mut say =
         |what, name, text| report(Finding { what, facts: vec![(name, Fact::Text(text))] });
     // The whole diagnosis takes as much memory as the member that may run here.
-    match replica::diagnose_by_checksums(&disk).map(|diagnosis| doctor::examine(dir, diagnosis)) {
-        Ok(found) if looks_sound && found.damages.is_empty() => return Ok(Verdict::Sound),
-        Ok(found) => {
+    match replica::diagnose_by_checksums(&disk) {
+        Ok(diagnosis) => {
+            let harmless = doctor::harmless_outlook(&diagnosis);
+            let mut found = doctor::examine(dir, diagnosis);
+            if !are_intact {
+                found = doctor::with_values(&disk, found);
+            }
+            if found.damages.is_empty() {
+                if looks_sound {
+                    return Ok(Verdict::Sound);
+                }
+                found.outlook = harmless;
+            }
             for damage in found.damages.into_iter().filter(|_| looks_sound) {
                 say("damage", "why", damage)?;
             }
