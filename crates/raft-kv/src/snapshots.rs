@@ -4,7 +4,7 @@ use crate::kv_hash::kv_hash;
 use crate::restore::Target;
 use clap::builder::BoolishValueParser;
 use cli::{FileReport, Global, Progress};
-use replica::{Dataset, FeatureLevel};
+use replica::Dataset;
 use server::ServerName;
 use snapshot::{Contents, HashCheck};
 use std::fs::File;
@@ -105,7 +105,7 @@ fn restore(options: &Restore) -> Result<(), String> {
     }
     let is_skipped = options.skip_hash_check == Some(true);
     let check = if is_skipped { HashCheck::Skipped } else { HashCheck::Required };
-    let Contents { store, auth, generation, missing_leases } =
+    let Contents { store, auth, generation, level, missing_leases } =
         load(&options.file, check, target.data_dir())?;
     if let Some(first) = missing_leases.first() {
         cli::print_error(format_args!(
@@ -115,11 +115,11 @@ fn restore(options: &Restore) -> Result<(), String> {
             first.0
         ));
     }
-    // The format has no time, and no feature level.
+    // The format has no time.
     let modified = options.file.metadata().and_then(|file| file.modified()).ok();
     let time = modified.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
     let time = time.map_or("an unknown time".to_owned(), |time| cli::local_time(time.as_secs()));
-    let dataset = Dataset { store, auth, generation, source_level: Some(FeatureLevel::FIRST) };
+    let dataset = Dataset { store, auth, generation, source_level: Some(level) };
     target.write(dataset, &format!("the file, last modified at {time},"))
 }
 

@@ -8,7 +8,7 @@ use crate::bolt::{Layout, Writer};
 use crate::schema::{self, BUCKETS, Bucket};
 use aws_lc_rs::digest::{Context, SHA256};
 use prost::Message;
-use replica::{Auth, EtcdAuth};
+use replica::{Auth, EtcdAuth, FeatureLevel};
 use std::sync::Arc;
 use store::{Export, IsWanted, Unreadable, View};
 
@@ -33,6 +33,7 @@ struct Records {
     leases: Arc<[(i64, i64)]>,
     compacted: i64,
     generation: i64,
+    level: FeatureLevel,
     /// The revision of the record of a bump, until that is written.
     bump: Option<i64>,
     /// The index of the current bucket in [`BUCKETS`], and that of its next record.
@@ -43,13 +44,14 @@ struct Records {
 
 impl Encoder {
     /// Measures the snapshot, in time proportional to the number of versions. Reads no value.
-    pub fn new(view: &View, auth: &Auth, generation: i64) -> Encoder {
-        Encoder::while_wanted(view, auth, generation, &|| true).expect("it is always wanted")
+    pub fn new(view: &View, auth: &Auth, generation: i64, level: FeatureLevel) -> Encoder {
+        Encoder::while_wanted(view, auth, generation, level, &|| true).expect("it is always wanted")
     }
 
     /// Does the same for pages of at least 128 bytes. Tests use small ones to get deep trees.
     pub fn with_page_size(view: &View, auth: &Auth, page_bytes: usize) -> Encoder {
-        Encoder::measure(view, auth, 0, page_bytes, &|| true).expect("it is always wanted")
+        Encoder::measure(view, auth, 0, FeatureLevel::FIRST, page_bytes, &|| true)
+            .expect("it is always wanted")
     }
 
     /// Does as [`Encoder::new`], but returns `None` once the snapshot is no longer wanted.
@@ -57,15 +59,17 @@ impl Encoder {
         view: &View,
         auth: &Auth,
         generation: i64,
+        level: FeatureLevel,
         is_wanted: IsWanted<'_>,
     ) -> Option<Encoder> {
-        Encoder::measure(view, auth, generation, PAGE_BYTES, is_wanted)
+        Encoder::measure(view, auth, generation, level, PAGE_BYTES, is_wanted)
     }
 
     fn measure(
         view: &View,
         auth: &Auth,
         generation: i64,
+        level: FeatureLevel,
         page_bytes: usize,
         is_wanted: IsWanted<'_>,
     ) -> Option<Encoder> {
@@ -77,6 +81,7 @@ impl Encoder {
             leases: leases.into(),
             compacted: view.compacted(),
             generation,
+            level,
             bump: Some(view.bump_revision()).filter(|revision| *revision != 0),
             bucket: 0,
             position: 0,
@@ -185,6 +190,7 @@ impl Records {
                 // etcd detects its schema by the Raft state, whose values a restore replaces.
                 let (one, generation) = (1u64.to_be_bytes(), self.generation.to_be_bytes());
                 let compacted = schema::encode_revision(self.compacted, 0);
+                let level = self.level.0.to_be_bytes();
                 let mut records: Vec<(&[u8], &[u8])> = vec![
                     (b"confState", br#"{"voters":[1],"auto_leave":false}"#),
                     (b"consistent_index", &one),
@@ -195,6 +201,9 @@ impl Records {
                 }
                 if self.generation > 0 {
                     records.push((schema::GENERATION, &generation));
+                }
+                if self.level > FeatureLevel::RESTORED_MIN {
+                    records.push((schema::FEATURE_LEVEL, &level));
                 }
                 records.push((b"term", &one));
                 records.sort_unstable();

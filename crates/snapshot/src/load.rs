@@ -5,7 +5,7 @@ use crate::error::Error;
 use crate::file::{self, HashCheck, Source};
 use crate::metadata::Metadata;
 use crate::schema::{self, Bucket};
-use replica::Auth;
+use replica::{Auth, FeatureLevel};
 use std::sync::Arc;
 use store::{Cache, Import, Imported, LeaseId, Store};
 
@@ -18,6 +18,8 @@ pub struct Contents {
     pub auth: Auth,
     /// See [`replica::Following::generation`]; 0 in a snapshot of etcd.
     pub generation: i64,
+    /// A feature level that the source had reached, and that this release supports.
+    pub level: FeatureLevel,
     /// See [`Imported::missing_leases`].
     pub missing_leases: Vec<LeaseId>,
 }
@@ -52,7 +54,7 @@ pub fn load(
     if !loader.has_keys_bucket {
         return Err(Error::NotASnapshot);
     }
-    let Metadata { auth, leases, compacted, generation } = loader.metadata;
+    let Metadata { auth, leases, compacted, generation, level } = loader.metadata;
     let auth = Auth::from_etcd(auth).map_err(Error::corrupt)?;
     for (id, ttl) in leases {
         loader.import.add_lease(LeaseId(id), ttl).map_err(Error::corrupt)?;
@@ -60,7 +62,8 @@ pub fn load(
     let imported = loader.import.finish(loader.revision, compacted.unwrap_or(-1));
     let Imported { mut store, missing_leases } = imported.map_err(Error::corrupt)?;
     store.set_bump_revision(loader.bump_revision);
-    Ok(Contents { store, auth, generation, missing_leases })
+    let level = level.unwrap_or(FeatureLevel::FIRST);
+    Ok(Contents { store, auth, generation, level, missing_leases })
 }
 
 impl Visitor for Loader {

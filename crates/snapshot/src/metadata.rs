@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::schema::{self, Bucket};
 use prost::Message;
-use replica::EtcdAuth;
+use replica::{EtcdAuth, FeatureLevel};
 
 /// The newest storage version whose schema is known, as major and minor number.
 const STORAGE_VERSION_MAX: (u64, u64) = (3, 7);
@@ -16,6 +16,7 @@ pub(crate) struct Metadata {
     /// The greater of the finished and the scheduled compaction.
     pub(crate) compacted: Option<i64>,
     pub(crate) generation: i64,
+    pub(crate) level: Option<FeatureLevel>,
 }
 
 impl Metadata {
@@ -44,6 +45,14 @@ impl Metadata {
                 let valid = number.filter(|it| (0..=i64::MAX / 2).contains(it));
                 self.generation =
                     valid.ok_or_else(|| Error::corrupt("the generation is malformed"))?;
+            }
+            (Bucket::Meta, schema::FEATURE_LEVEL) => {
+                let bytes = value
+                    .try_into()
+                    .map_err(|_| Error::corrupt("the feature level is malformed"))?;
+                // The format is the same at all levels, so a newer release's snapshot is restored too.
+                self.level =
+                    Some(FeatureLevel(u32::from_be_bytes(bytes)).min(FeatureLevel::LATEST));
             }
             (Bucket::Meta, schema::STORAGE_VERSION) => check_storage_version(value)?,
             (Bucket::Keys | Bucket::Auth | Bucket::Meta | Bucket::Other, _) => {}

@@ -10,6 +10,8 @@ pub(crate) const AUTH_ENABLED: &[u8] = b"authEnabled";
 pub(crate) const AUTH_REVISION: &[u8] = b"authRevision";
 /// Raft-KV's own key in the bucket `meta`, which etcd ignores: the generation of a promoted cluster.
 pub(crate) const GENERATION: &[u8] = b"raftKvGeneration";
+/// Another such key: the feature level of the cluster.
+pub(crate) const FEATURE_LEVEL: &[u8] = b"raftKvFeatureLevel";
 /// Keys of the bucket `meta`.
 pub(crate) const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
 pub(crate) const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";

@@ -3,7 +3,7 @@
 use crate::bolt::Writer;
 use crate::schema::{self, encode_revision};
 use crate::{Contents, Encoder, Error, HashCheck, Reader, load, status};
-use replica::Auth;
+use replica::{Auth, FeatureLevel};
 use store::{Command, Compact, DeleteRange, LeaseGrant, LeaseId, Put, Revision, Store, Version};
 
 fn store(keys: usize, value_bytes: usize) -> Store {
@@ -61,7 +61,7 @@ fn stores_of_every_tree_shape_survive_encoding() {
 #[test]
 fn chunks_are_whole_units_and_add_up_to_the_file() {
     let store = store(40, 9000);
-    let mut encoder = Encoder::new(store.as_view(), &Auth::default(), 0);
+    let mut encoder = Encoder::new(store.as_view(), &Auth::default(), 0, FeatureLevel::FIRST);
     let (len, mut file) = (encoder.database_bytes() as usize, Vec::new());
     while file.len() < len {
         assert_eq!(file.len() % 10_000, 0);
@@ -136,7 +136,7 @@ fn bump_mark_and_scheduled_compaction_are_applied() {
     let view = read(&file, HashCheck::Skipped).unwrap().store.view();
     assert_eq!((view.revision(), view.compacted(), view.keys()), (Revision(1002), 1002, 1));
     let records = [&b"key"[..], &old, &put, &bumped].concat();
-    let saved = Encoder::new(&view, &Default::default(), 0).into_bytes();
+    let saved = Encoder::new(&view, &Default::default(), 0, FeatureLevel::FIRST).into_bytes();
     for view in [view, read(&saved, HashCheck::Required).unwrap().store.view()] {
         let mut hash = replica::KvHash::default();
         view.versions(0).unwrap().for_each(|(sub, change)| hash.add(sub, &change));
@@ -150,4 +150,12 @@ fn newer_storage_version_is_refused() {
         |version| read(&database(&[], &[(schema::STORAGE_VERSION, version)]), HashCheck::Skipped);
     assert!(read(b"3.7.0").is_ok());
     assert!(matches!(read(b"3.10.0"), Err(Error::TooNew(_))));
+}
+
+#[test]
+fn feature_level_is_restored_as_far_as_this_release_supports_it() {
+    for (saved, loaded) in [(15, 1), (19, 19), (u32::MAX, FeatureLevel::LATEST.0)] {
+        let encoder = Encoder::new(store(4, 1).as_view(), &Auth::default(), 0, FeatureLevel(saved));
+        assert_eq!(read(&encoder.into_bytes(), HashCheck::Required).unwrap().level.0, loaded);
+    }
 }

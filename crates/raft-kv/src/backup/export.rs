@@ -34,7 +34,9 @@ pub(super) async fn run(Options { file: path, state }: &Options) -> Result<(), S
 }
 
 fn write(dataset: &Dataset, mut file: &File, interrupt: &Interrupt) -> io::Result<()> {
-    let mut encoder = Encoder::new(dataset.store.as_view(), &dataset.auth, dataset.generation);
+    let level = dataset.source_level.unwrap_or(replica::FeatureLevel::FIRST);
+    let mut encoder =
+        Encoder::new(dataset.store.as_view(), &dataset.auth, dataset.generation, level);
     let (mut progress, mut done, total) = (Progress::new("writing"), 0, encoder.database_bytes());
     while done < total {
         interrupt.check()?;

@@ -69,6 +69,7 @@ impl Shared {
                 view,
                 &cluster.auth,
                 cluster.following.generation(),
+                cluster.feature_level,
                 is_wanted,
             );
             let encoder = Box::new(encoder.ok_or_else(status::deadline)?);

@@ -195,8 +195,7 @@ fn twins_are_combined_unless_their_corrupt_parts_overlap() {
 
 #[test]
 fn one_long_random_value_does_not_keep_its_file_uncompressed() {
-    let value =
-        |key| if key == KEYS - 1 { SplitMix64::new(0).bytes(1 << 20) } else { text(0).repeat(2) };
+    let value = |key| if key == KEYS - 1 { SplitMix64::new(0).bytes(1 << 20) } else { text(key) };
     let disk = member(value, OLD, Compression::default()).disk;
     let state = open(&disk).1.unwrap().state;
     let mut files = Files::open(MemoryDisk::default(), 0, 8 << 20, &mut |_, _| {}).unwrap().0;
