@@ -61,7 +61,7 @@ pub(crate) struct Checkpoints {
     log_growth: LogGrowth,
     /// The last `TakeCheckpoint` entry that this member proposed.
     requested: Position,
-    /// Bytes of all data files of the last written checkpoint; 0 after a start.
+    /// Uncompressed bytes of all data files of the last written checkpoint; 0 after a start.
     bytes: u64,
 }
 

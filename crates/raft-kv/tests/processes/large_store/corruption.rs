@@ -73,6 +73,8 @@ fn corrupt_value_is_served_and_repaired_from_a_peer() {
         let member = &mut cluster.members[1];
         corrupt(member, &data.value(70));
         assert_prints(&doctor(member).await, false, &["\"key0000070\"", "from the other members"]);
+        let inspected = run(&[], &format!("inspect {}", member.data_dir().display())).await;
+        assert_prints(&inspected, false, &["DAMAGED", "it fetches the corrupt values"]);
         member.start();
         wait_until_member_serves(member).await;
         assert!(connect(member).range(get(70)).await.unwrap().kvs[0].value == data.value(70));
