@@ -54,7 +54,7 @@ impl Scratch for ScratchFile {
             Err(error) => Err(io::Error::new(
                 io::ErrorKind::StorageFull,
                 format!(
-                    "cannot write a temporary file in {}: {error}; it needs as much space as the store",
+                    "cannot write a temporary file in {}: {error}; it may need as much space as the store",
                     self.directory.display()
                 ),
             )),

@@ -267,10 +267,10 @@ impl BlockValues {
     }
 
     /// Returns the layout and the bytes of all values, unless they were written or one is missing.
-    pub(crate) fn unwritten_values(&self) -> Option<(Layout, Vec<u8>)> {
+    pub(crate) fn unwritten_values(&self) -> Option<(Layout, Vec<Bytes>)> {
         let slots = lock(&self.slots);
         (!self.has_successor() && slots.present == self.layout.records)
-            .then(|| (self.layout.clone(), slots.values.concat()))
+            .then(|| (self.layout.clone(), slots.values.clone()))
     }
 
     fn successor_with(&self, records: u64) -> Option<&Arc<BlockValues>> {

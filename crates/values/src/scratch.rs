@@ -2,6 +2,7 @@
 
 use crate::block_values::{BlockValues, Place, ValueFile};
 use crate::cache::Cache;
+use crate::compressed::{CompressedFile, Compression, Compressor};
 use crate::lock;
 use bytes::Bytes;
 use std::io;
@@ -18,19 +19,30 @@ pub trait Scratch: Send + Sync {
 
 impl Cache {
     /// Moves unwritten values to the scratch space, if there is one, while they exceed the capacity.
+    /// They are compressed, because the disk may be sized for compressed data files.
     ///
     /// # Errors
     /// The disk's.
     pub fn spill(self: &Arc<Self>) -> io::Result<()> {
         let Some(scratch) = &self.scratch else { return Ok(()) };
+        let compression = Compression { sector_bytes: 1, ..Compression::default() };
         while let usage = self.usage()
             && usage.unwritten > usage.capacity
         {
             let Some(block) = lock(&self.unspilled).pop_front() else { break };
             if let Some(block) = block.upgrade()
-                && let Some((layout, bytes)) = block.unwritten_values()
+                && let Some((layout, values)) = block.unwritten_values()
             {
-                let place = Place { file: scratch.store(&bytes)?, offset: 0, lost: 0 };
+                let file: Arc<dyn ValueFile> = match Compressor::all(compression, &values, 0) {
+                    Some((header, parts)) => Arc::new(CompressedFile::new(
+                        scratch.store(&parts.concat())?,
+                        0,
+                        header,
+                        self,
+                    )),
+                    None => scratch.store(&values.concat())?,
+                };
+                let place = Place { file, offset: 0, lost: 0 };
                 block.move_to(BlockValues::written(self, layout, place));
                 self.trim();
             }

@@ -151,6 +151,7 @@ fn spill_keeps_a_store_without_checkpoints_within_its_capacity() {
     struct Memory;
     impl Scratch for Memory {
         fn store(&self, bytes: &[u8]) -> io::Result<Arc<dyn ValueFile>> {
+            assert!(bytes.len() < LEN, "the values are compressed");
             Ok(Arc::new(Bytes::copy_from_slice(bytes)))
         }
     }
