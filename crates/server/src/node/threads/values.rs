@@ -2,6 +2,7 @@
 //! to fill the cache after a start, and to search for lost ones. Corrupt values come from the peers.
 
 use crate::base::limits::{LOST_VALUES_INTERVAL, SCRUB_REST_MAX, VALUE_FETCH_TIMEOUT};
+use crate::base::os::priority;
 use crate::node::peers::pieces;
 use crate::node::shared::Shared;
 use crate::node::threads::inbox::NodeInbox;
@@ -61,6 +62,8 @@ fn read(requests: &Receiver<ValueWork>, inbox: &NodeInbox) {
 
 /// Fills the cache after the start and after each checkpoint from a peer, and searches for lost values.
 fn tend_cache(member: &Weak<Shared>, inbox: &NodeInbox) {
+    // Decompressing takes a whole core, just when clients return and list their keys.
+    priority::lower_for_this_thread();
     let (mut warming, mut installs) = (Some(Warming::default()), 0);
     let (mut search_at, mut reported) = (Instant::now(), 0);
     while let Some(member) = member.upgrade().filter(|_| !inbox.is_closed()) {
