@@ -132,6 +132,11 @@ impl Findings {
                 self.add("quota", Some(member), &cause, &remedy);
             }
         }
+        if space.is_crowded {
+            let cause = "a team is refused, because its history or leases nearly fill the store";
+            let remedy = "Compact, or revoke leases; the member's log names the prefix or user";
+            self.add("team_refused", Some(member), cause, remedy);
+        }
         if space.is_disk_low {
             let remedy = "Add space, but delete no file in the data directory";
             self.add("disk_low", Some(member), "its disk is nearly full", remedy);

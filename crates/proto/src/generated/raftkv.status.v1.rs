@@ -133,6 +133,9 @@ pub struct Space {
     /// The volume of the data directory is nearly full, or full.
     #[prost(bool, tag = "4")]
     pub is_disk_low: bool,
+    /// The member refuses a team whose history or leases nearly fill the store.
+    #[prost(bool, tag = "5")]
+    pub is_crowded: bool,
 }
 #[non_exhaustive]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -50,6 +50,7 @@ impl Shared {
         space.disk_quota_bytes = sizes.space.quota_bytes.filter(|it| *it < u64::MAX).unwrap_or(0);
         (space.memory_bytes, space.memory_quota_bytes) = (state.view.memory(), sizes.memory.store);
         space.is_disk_low = state.disk != DiskLevel::Ample;
+        space.is_crowded = self.crowding.refuses_any();
 
         let mut part = pb::MemberPart::default();
         part.overview = Some(self.overview(&Actor::Member));

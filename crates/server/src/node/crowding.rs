@@ -81,6 +81,11 @@ impl Usage {
 }
 
 impl Crowding {
+    /// Returns whether any team is refused.
+    pub fn refuses_any(&self) -> bool {
+        self.refused.load().is_some()
+    }
+
     /// Refuses a command with a put below a prefix whose history crowds the store.
     #[inline]
     pub fn check_puts(&self, command: &Command) -> Result<(), Status> {

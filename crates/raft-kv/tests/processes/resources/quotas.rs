@@ -172,6 +172,7 @@ fn history_or_leases_of_one_team_stop_only_that_team() {
         };
         assert!(refusal.message().contains("history below the prefix \"a/\""), "{refusal}");
         put(&other, "b/key", 5000).await.unwrap();
+        assert_prints(&run_as(&cluster, "root", "status").await, false, &["a team is refused"]);
         let revision = other.range(all_keys()).await.unwrap().header.unwrap().revision;
         as_root(&cluster, &format!("compaction {revision}")).await;
         until("the team writes again", async || put(&team, "a/key", 1).await.is_ok()).await;
