@@ -1,6 +1,7 @@
 //! The bytes that commands count against a quota, by etcd's rules.
 
 use crate::command::{Command, Op, Put, Txn};
+use crate::cost_limits::CostLimits;
 use crate::view::View;
 
 /// Bytes that a put counts beside its key and value.
@@ -36,6 +37,19 @@ impl View {
             Command::Txn(txn) => of_txn(txn, &kept),
             _ => 0,
         }
+    }
+
+    /// Returns whether a command's puts exceed the quota of a prefix, or the limit on kept values.
+    /// For quotas this is an upper bound, because it counts all branches and no delete.
+    pub fn puts_exceed_limits(&self, command: &Command) -> bool {
+        let mut after = self.quotas.clone();
+        for put in command.puts() {
+            let before = self.live_version(&put.key).map(|prev| prev.value_len());
+            after.note(&put.key, before, before.max(Some(put.value.len())));
+        }
+        self.quotas.check(&after).is_err()
+            || self.cost_limits.separate_bytes_min.is_some()
+                && self.kept_bytes(command) > CostLimits::KEPT_BYTES_MAX
     }
 
     /// Returns the bytes of the keys and values of all versions.

@@ -5,7 +5,9 @@ use crate::outbox::Outbox;
 use crate::reply::{AlarmKind, Reply, RequestId};
 use crate::space::coordinator::{Space, proposal_of};
 use crate::space::disk::DiskLevel;
-use crate::space::growth::{is_refused_at, kept_bytes, kept_bytes_max, quota_bytes};
+use crate::space::growth::{
+    exceeds_limits, is_refused_at, kept_bytes, kept_bytes_max, quota_bytes,
+};
 use crate::space::quota::Quota;
 use crate::state::entry::{Header, Proposal};
 use crate::state::feature_level::FeatureLevel;
@@ -110,6 +112,11 @@ impl Space {
         // denies it, because this member may not have applied a new permission yet.
         if context.state.would_deny(proposal) {
             return Ok(None);
+        }
+        // More space would not help this write. It stays out of the log, because it might pass
+        // those limits there and overfill the store.
+        if exceeds_limits(proposal, context.state.store().as_view()) {
+            return Err(refusal);
         }
         // In place of the write, so that its client finds the alarm active.
         Ok(Some(proposal_of(context, &quota.alarm(owner, store_bytes).raising())))

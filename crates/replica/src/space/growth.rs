@@ -41,6 +41,12 @@ pub(crate) fn kept_bytes_max(write: &Proposal, view: &View) -> u64 {
     view.kept_bytes(&command).max(CostLimits::KEPT_BYTES_MAX.min(values * VALUE_BYTES_MAX))
 }
 
+/// Returns whether a write may exceed the quota of a prefix, or the limit on kept values.
+pub(super) fn exceeds_limits(write: &Proposal, view: &View) -> bool {
+    let command = write.kind().decode_command(Bytes::copy_from_slice(write.request()));
+    command.is_ok_and(|command| view.puts_exceed_limits(&command))
+}
+
 /// Decodes a write, unless a glance at its fields shows that it keeps no value.
 fn decode_if_keeping(write: &Proposal) -> Option<Command> {
     // The numbers of `ignore_value`, of `request_put` and `request_txn`, and of the branches.

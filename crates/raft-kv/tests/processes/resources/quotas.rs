@@ -107,6 +107,19 @@ fn requests_beyond_a_rate_wait_and_renewals_and_other_users_do_not() {
 }
 
 #[test]
+fn put_beyond_its_prefix_quota_and_the_free_space_raises_no_alarm() {
+    block_on(async {
+        let cluster = teams::start(&["--quota-backend-bytes=500000"]).await;
+        as_root(&cluster, "quota set a/ --bytes 100KiB").await;
+        let team = login(&cluster.members[0], "a").await;
+        for (key, raised) in [("a/key", 0), ("b/key", 1)] {
+            assert_eq!(put(&team, key, 600_000).await.unwrap_err().code(), Code::ResourceExhausted);
+            assert_eq!(alarms(&team).await.len(), raised);
+        }
+    });
+}
+
+#[test]
 fn kept_value_counts_as_written_and_a_lower_rate_keeps_the_debt() {
     block_on(async {
         let cluster = teams::start(&[]).await;
