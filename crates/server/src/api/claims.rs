@@ -105,7 +105,7 @@ impl Shared {
         actor: &Actor,
         txn: pb::TxnRequest,
     ) -> Result<(TxnOutcome, Revision), Status> {
-        self.check_crowding(&Command::Txn(replica::txn(txn.clone())))?;
+        self.check_crowding(actor, &Command::Txn(replica::txn(txn.clone())))?;
         match self.write(actor, RequestKind::Txn, &txn).await? {
             (Outcome::Txn(done), revision) => Ok((done, revision)),
             (other, _) => Err(unexpected(&other)),

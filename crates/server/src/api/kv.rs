@@ -77,7 +77,7 @@ impl Shared {
         let checked = decode_sound(&mut message).map(replica::put).and_then(|put| {
             call.describe(&put.key, Stage::Write);
             let (keeps_value, command) = (put.ignore_value, Command::Put(put));
-            self.check(&command)?;
+            self.check(&caller.actor, &command)?;
             Ok(keeps_value.then(|| self.value_check(&caller.actor, &command)).flatten())
         });
         let check = match checked {
@@ -102,7 +102,7 @@ impl Shared {
         let checked = delete.and_then(|delete| {
             call.describe(&delete.key, Stage::Write);
             let cost = self.published.load().view.delete_cost(&delete);
-            self.check(&Command::DeleteRange(delete)).map(|()| cost)
+            self.check(&caller.actor, &Command::DeleteRange(delete)).map(|()| cost)
         });
         let (cost, proposal) = match checked {
             Ok(cost) => (cost, self.proposal(&caller.actor, RequestKind::DeleteRange, &message)),
@@ -119,7 +119,7 @@ impl Shared {
     }
 
     fn txn(self: &Arc<Self>, caller: &Caller, mut message: Bytes, mut call: Call) {
-        let (txn, consistency) = match self.checked_txn(&mut message) {
+        let (txn, consistency) = match self.checked_txn(&caller.actor, &mut message) {
             Ok(checked) => checked,
             Err(status) => return call.refuse(&status),
         };
@@ -143,7 +143,11 @@ impl Shared {
         self.start_read(call, caller, Read::Txn(txn), consistency);
     }
 
-    fn checked_txn(&self, message: &mut Bytes) -> Result<(Txn, Consistency), Status> {
+    fn checked_txn(
+        &self,
+        actor: &Actor,
+        message: &mut Bytes,
+    ) -> Result<(Txn, Consistency), Status> {
         if steps(message) > TXN_STEPS_DECODED_MAX {
             return Err(status::refused(&Refusal::TooManyOps));
         }
@@ -154,7 +158,7 @@ impl Shared {
             Consistency::Linearizable
         };
         let command = Command::Txn(replica::txn(request));
-        self.check(&command)?;
+        self.check(actor, &command)?;
         let Command::Txn(txn) = command else { unreachable!("made so above") };
         Ok((txn, consistency))
     }

@@ -76,7 +76,7 @@ impl Shared {
             call.origin().inspect(|origin| origin.note_lease(id));
             let ttl = request.ttl.max(self.config.lease_ttl_min());
             let request = pb::LeaseGrantRequest { ttl, id };
-            self.check(&Command::LeaseGrant(replica::lease_grant(&request)))?;
+            self.check(&caller.actor, &Command::LeaseGrant(replica::lease_grant(&request)))?;
             // Behind a proxy, the connection may count for another user by now.
             let user = match &caller.actor {
                 Actor::User { name, .. } => name.clone(),

@@ -113,7 +113,7 @@ impl Shared {
     async fn change_quota(&self, actor: &Actor, quota: Quota) -> Result<Amount, Status> {
         let request =
             SetQuota { prefix: quota.prefix.clone(), keys: quota.max.keys, bytes: quota.max.bytes };
-        self.check(&Command::SetQuota(quota))?;
+        self.check(actor, &Command::SetQuota(quota))?;
         self.until_level_allows(RequestKind::SetQuota).await;
         match self.write(actor, RequestKind::SetQuota, &request).await? {
             (Outcome::SetQuota(used), _) => {

@@ -1,5 +1,6 @@
 //! Writes: each is replicated and applied before its call is answered.
 
+use super::access::authorize;
 use super::values::{read_for_member, with_values};
 use crate::base::limits::{
     COSTLY_WRITE_KEYS_MAX, COSTLY_WRITE_KEYS_MIN, MEMBER_CHANGE_PAUSE, REQUEST_ENVELOPE_BYTES,
@@ -10,7 +11,7 @@ use crate::node::threads::pending_requests::{self, DeadlinePassed};
 use crate::rpc::call::audit::OF_TASK;
 use crate::rpc::call::{Call, status, within};
 use prost::Message;
-use replica::{Actor, FeatureLevel, Input, Proposal, Reply, RequestKind};
+use replica::{Action, Actor, FeatureLevel, Input, Proposal, Reply, RequestKind};
 use std::sync::Arc;
 use store::{Command, Cost, Limits, Outcome, Refusal, Revision};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -21,16 +22,20 @@ pub(super) type Answer<M> = fn(&Shared, Outcome, Revision) -> Result<M, Status>;
 
 impl Shared {
     /// Refuses a command that no state could carry out, or whose prefix crowds the store.
-    pub(super) fn check(&self, command: &Command) -> Result<(), Status> {
+    pub(super) fn check(&self, actor: &Actor, command: &Command) -> Result<(), Status> {
         let limits = Limits { txn_ops_max: self.config.txn_ops_max };
         command.check(&limits).map_err(|refusal| status::refused(&refusal))?;
-        self.check_crowding(command)
+        self.check_crowding(actor, command)
     }
 
-    pub(super) fn check_crowding(&self, command: &Command) -> Result<(), Status> {
-        self.crowding
-            .check_puts(command)
-            .inspect_err(|_| self.setup.metrics.clients.over_quota.inc())
+    pub(super) fn check_crowding(&self, actor: &Actor, command: &Command) -> Result<(), Status> {
+        let Err(refusal) = self.crowding.check_puts(command) else { return Ok(()) };
+        // The log denies such a write, whose user must not learn the state of another team.
+        if authorize(&self.published.load(), actor, Action::Command(command)).is_err() {
+            return Ok(());
+        }
+        self.setup.metrics.clients.over_quota.inc();
+        Err(refusal)
     }
 
     /// Refuses a kind of request that the log may not hold until all members are upgraded.

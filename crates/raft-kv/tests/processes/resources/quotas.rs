@@ -136,6 +136,14 @@ fn kept_value_counts_as_written_and_a_lower_rate_keeps_the_debt() {
         assert!(!waiting.is_finished());
         as_root(&cluster, "user limit a --write-bytes=0").await;
         waiting.await.unwrap().unwrap();
+
+        // A denied put leaves no debt, which would outlast the second command.
+        as_root(&cluster, "user revoke-role b team").await;
+        as_root(&cluster, "user limit b --write-bytes=1000").await;
+        for _ in 0..2 {
+            let output = run_as(&cluster, "b", "put key --ignore-value").await;
+            assert_prints(&output, false, &["permission denied"]);
+        }
     });
 }
 
@@ -186,6 +194,8 @@ fn history_or_leases_of_one_team_stop_only_that_team() {
         assert!(refusal.message().contains("history below the prefix \"a/\""), "{refusal}");
         put(&other, "b/key", 5000).await.unwrap();
         assert_prints(&run_as(&cluster, "root", "status").await, false, &["a team is refused"]);
+        as_root(&cluster, &format!("user add c:{PASSWORD}")).await;
+        assert_prints(&run_as(&cluster, "c", "put a/key v").await, false, &["permission denied"]);
         let revision = other.range(all_keys()).await.unwrap().header.unwrap().revision;
         as_root(&cluster, &format!("compaction {revision}")).await;
         until("the team writes again", async || put(&team, "a/key", 1).await.is_ok()).await;

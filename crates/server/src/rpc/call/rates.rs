@@ -3,11 +3,11 @@
 use crate::base::limits::{RATE_BURST, SHARE_PAUSES};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use replica::{Rates, ReadState};
+use replica::{Action, Actor, LeaseChecks, Rates, ReadState};
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use store::Range;
+use store::{Command, Put, Range};
 use tokio::time::Instant;
 
 /// The users with rates that have called this member. Locked for a look-up.
@@ -87,9 +87,17 @@ impl RateLimit {
         rates_of(&self.user, &self.published.load())
     }
 
+    /// Returns the length of a value; 0 if the user may not write it, because a delay reveals it.
     fn value_bytes(&self, key: &Bytes) -> usize {
+        let (state, leases) = (self.published.load(), &mut LeaseChecks::default());
+        let actor = Actor::User { name: self.user.clone(), revision: u64::MAX };
+        let put = Command::Put(Put { key: key.clone(), ..Put::default() });
+        if state.cluster.auth.authorize(&actor, Action::Command(&put), &state.view, leases).is_err()
+        {
+            return 0;
+        }
         let range = Range { key: key.clone(), ..Range::default() };
-        self.published.load().view.first_keys(&range, 1, 0).first().map_or(0, |kv| kv.value.len())
+        state.view.first_keys(&range, 1, 0).first().map_or(0, |kv| kv.value.len())
     }
 }
 
