@@ -151,7 +151,7 @@ impl MemberChanges {
         }
         let (mut voters, mut learners) = roles(&context.state.members());
         if !voters.contains(&context.id) {
-            self.transfer_before_leaving(context, &voters);
+            self.transfer_before_leaving(context, health, &voters);
         }
         if self.is_removed_member_draining(context) {
             return;
@@ -181,11 +181,19 @@ impl MemberChanges {
 
     /// Transfers leadership to one who stays, once in a term. Consensus would do that in the middle of the change,
     /// when no majority knows how old leases are, and all would begin anew.
-    fn transfer_before_leaving(&mut self, context: &mut Context, staying: &BTreeSet<NodeId>) {
+    fn transfer_before_leaving(
+        &mut self,
+        context: &mut Context,
+        health: &Health,
+        staying: &BTreeSet<NodeId>,
+    ) {
         let term = context.state.applied().term;
         let is_able =
             |id: &NodeId| context.node.membership().is_voter(*id) && context.node.keeps_up(*id);
-        if let Some(to) = staying.iter().copied().find(is_able)
+        let fit = health.fit_to_lead(context).into_keys();
+        let best = health.preferred_successor(context).into_iter().chain(fit);
+        let mut candidates = best.filter(|id| staying.contains(id)).chain(staying.iter().copied());
+        if let Some(to) = candidates.find(is_able)
             && self.transferred_in < term
             && context.node.transfer(Some(to)).is_ok()
         {

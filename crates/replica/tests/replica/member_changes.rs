@@ -167,6 +167,18 @@ fn a_removed_leader_hands_over_and_may_end() {
 }
 
 #[test]
+fn removed_leader_prefers_a_successor_with_all_links() {
+    let mut cluster = changeable(4, 3);
+    let leader = cluster.leader().unwrap();
+    let rest = Vec::from_iter((1..=4).map(id).filter(|it| *it != leader));
+    cluster.cut.extend([(rest[0], rest[1]), (rest[1], rest[0])]);
+    cluster.tick(40);
+    cluster.change(leader, &remove(leader));
+    cluster.tick(60);
+    assert_eq!(cluster.leader(), Some(rest[2]));
+}
+
+#[test]
 fn a_member_may_be_switched_off_when_its_removal_is_answered() {
     let mut cluster = changeable(2, 4);
     let other = cluster.follower();
