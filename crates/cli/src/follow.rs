@@ -247,6 +247,7 @@ fn as_text(status: &StatusResponse) -> String {
     };
     if !matches!(status.state(), State::Primary | State::Promoted | State::Fenced) {
         let lag = go_values::format_duration(Duration::from_millis(status.lag_milliseconds));
+        let lag = if status.source_revision == 0 { "unknown" } else { lag.as_str() };
         let urls = status.source_urls.join(",");
         lines.extend([
             ("source", format!("cluster {:x} at {urls}", status.source_cluster_id)),

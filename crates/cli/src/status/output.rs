@@ -138,6 +138,10 @@ fn following(survey: &Survey) -> Option<String> {
     let status = parts(survey).find_map(|it| it.following.as_ref())?;
     Some(match status.state() {
         Following::Primary | Following::Promoted => "no; this cluster is a primary".to_owned(),
+        // Only administrators see the source's revision, so its absence alone means nothing.
+        Following::Following if status.source_revision == 0 && !status.obstacles.is_empty() => {
+            "yes; the lag is unknown".to_owned()
+        }
         Following::Following => format!("yes; {} ms behind its source", status.lag_milliseconds),
         state => state.as_str_name().to_lowercase(),
     })

@@ -200,6 +200,21 @@ fn source_that_reuses_and_compacts_lost_revisions_deletes_no_key_of_the_copy() {
 }
 
 #[test]
+fn lag_is_not_zero_after_a_restart_without_the_source() {
+    block_on(async {
+        let mut source = source().await;
+        let mut standby = source.start_follower(1, &[]).await;
+        standby.kill();
+        source.kill();
+        standby.start();
+        standby.until_state("following").await;
+        let lags = async || standby.status().await["lag_milliseconds"].as_u64() > Some(0);
+        until("the lag grows", lags).await;
+        assert_prints(&standby.run("follow status").await, false, &["unknown; the source"]);
+    });
+}
+
+#[test]
 fn second_copy_has_the_space_of_the_history_that_the_source_has_compacted() {
     block_on(async {
         let source = source().await;

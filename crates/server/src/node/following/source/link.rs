@@ -59,6 +59,7 @@ pub struct Lag {
     /// The source's revision when it last responded, or 0.
     pub source_revision: i64,
     /// The age of the oldest such revision that the store lacks, or of the last if the source is silent.
+    /// If it has not responded since the start, the time since the first failed probe.
     pub time: Duration,
     /// The reason why the source does not respond.
     pub failure: Option<follow::Error>,
@@ -178,7 +179,9 @@ impl Link {
                 .front()
                 .copied()
                 .or(silent)
-                .map(|(at, _)| at.elapsed())
+                .map(|(at, _)| at)
+                .or(probes.failing_since)
+                .map(|at| at.elapsed())
                 .unwrap_or_default(),
             failure: probes.failure.clone().or_else(|| self.relayed.failure()),
             is_source_fenced: probes.has_foreign_fence(&state) && probes.failure.is_none(),
