@@ -41,10 +41,17 @@ pub fn run(options: &Options) -> Result<String, String> {
     let plan = directory.plan()?;
     let files = directory.client_files(&plan, name, Renewal::Never)?;
     let (ca, root) = (directory.ca()?, directory.client_pair("root", Renewal::Never)?);
-    crate::backup::block_on(async {
+    let has_other_rights = crate::backup::block_on(async {
         let client = bundle::client(&plan.endpoints(), &ca, &root, TIMEOUT)?;
         create_user(&client, options, &prefix).await
     })?;
+    if has_other_rights {
+        cli::print_error(format_args!(
+            "Warning: {name} keeps its other rights, including any earlier prefix. List them with \
+             `raft-kv user get {name} --detail`, and remove them with `role revoke-permission` or \
+             `user revoke-role`."
+        ));
+    }
     Ok(format!(
         "{}\nThe user {name} may read and write the keys that begin with {prefix}\n\
          Give the application the folder {}.\n",
@@ -53,7 +60,8 @@ pub fn run(options: &Options) -> Result<String, String> {
     ))
 }
 
-async fn create_user(client: &Client, options: &Options, prefix: &str) -> Result<(), String> {
+/// Returns whether the user has rights beside the prefix.
+async fn create_user(client: &Client, options: &Options, prefix: &str) -> Result<bool, String> {
     let name = &options.name;
     let failed = |error: Error| {
         format!("cannot create the user {name}: {error}; check that the cluster runs, and retry")
@@ -86,7 +94,7 @@ async fn create_user(client: &Client, options: &Options, prefix: &str) -> Result
             }
         }
     }
-    rights.complete(client, name, wanted).await.map_err(failed)
+    rights.complete(client, name, wanted).await.map(|()| has_others).map_err(failed)
 }
 
 fn overlaps(first: &Permission, second: &Permission) -> bool {

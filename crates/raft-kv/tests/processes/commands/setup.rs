@@ -110,6 +110,7 @@ fn installed_cluster_authenticates_from_its_start_grows_and_is_restored() {
     site.setup("app cart --prefix /sh", false, "keys of the role shop");
     site.setup("app cart --prefix /shop/cart/", false, "keys of the role shop");
     site.setup("app next --prefix /shop0", true, "app-next/client.crt");
+    site.setup("app next --prefix /next/ --force", true, "keeps its other rights");
     assert_prints(&site.client(app, "put /shop/greeting hello"), true, &["OK"]);
     assert_prints(&site.client(app, "put /shopping list"), false, &["permission denied"]);
     assert_prints(&site.client(admin, "backup now"), true, &["Uploaded"]);
