@@ -20,7 +20,7 @@ pub enum Start {
     Resume,
     /// The [`first_state`], which is written before the start.
     Found(Box<RestoreTarget>),
-    /// The running cluster, in which the member may replace the named one.
+    /// The running cluster, in which the member may replace the one with this id.
     Join(Option<String>),
     /// The archive. The member is restored alone, and the others then join it.
     Restore,
@@ -156,7 +156,7 @@ fn refuse_outdated_data(bundle: &Bundle, stored: &Cluster, data_dir: &Path) -> R
     Ok(())
 }
 
-/// Returns the name of the listed member that `own` replaces.
+/// Returns the id of the listed member that `own` replaces, because its name may be used again.
 ///
 /// Fails if `own` would be added to a cluster with a member that the plan lacks, because that may be
 /// its successor. The cluster itself remembers only the ids of replaced members.
@@ -175,7 +175,7 @@ fn predecessor(plan: &Plan, own: &Member, listed: &[Listed]) -> Result<Option<St
             own.name
         ));
     }
-    Ok(own.replaces.iter().find_map(|entry| find(entry.as_str())).map(|it| it.name.clone()))
+    Ok(own.replaces.iter().find_map(|entry| find(entry.as_str())).map(|it| Id(it.id).to_string()))
 }
 
 /// Compares a listed member with a [`Member::entry`]. It may have no name before its first start.
@@ -218,6 +218,7 @@ mod tests {
             Plan::new(vec![member("m1=a"), member("m2=b")], None, String::new()).unwrap();
         plan.add(member("m2=c"), Some("m2".to_owned())).unwrap();
         let listed = |it: Member| Listed {
+            id: u64::from(it.host.as_bytes()[0]),
             peer_urls: vec![it.peer_url()],
             name: it.name,
             ..Listed::default()
@@ -226,7 +227,7 @@ mod tests {
             let list = Vec::from_iter(cluster.split(' ').map(member).map(listed));
             predecessor(&plan, &plan.members[1], &list)
         };
-        assert_eq!(join("m1=a m2=b"), Ok(Some("m2".to_owned())));
+        assert_eq!(join("m1=a m2=b"), Ok(Some(Id(b'b'.into()).to_string())));
         assert_eq!(join("m1=a"), Ok(None));
         assert_eq!(join("m1=a m2=c m3=d"), Ok(None));
         for cluster in ["m1=a m2=d", "m1=a m3=c", "m1=a m3=d"] {

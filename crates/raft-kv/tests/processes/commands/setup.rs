@@ -123,7 +123,9 @@ fn installed_cluster_authenticates_from_its_start_grows_and_is_restored() {
     drop(third);
     site.setup(&format!("member {} --replace m3", member("m4")), true, "m4.bundle");
     site.install("m4", "", true, "joins");
-    assert_eq!(site.read("m4/etc/raft-kv/member/join.env"), "ETCD_REPLACE='m3'\n");
+    let join = site.read("m4/etc/raft-kv/member/join.env");
+    let listed = format!("{}, started, m3,", join.split('\'').nth(1).unwrap());
+    assert_prints(&site.client(admin, "member list"), true, &[listed.as_str()]);
     assert_prints(&site.client(admin, "member remove m3"), true, &["removed"]);
     site.install("m3", "", false, "a removed member");
 
