@@ -141,7 +141,9 @@ impl<F: DiskFile> CheckedWriter<F> {
     /// Makes the buffer at least as long as `len`.
     fn make_room(&mut self, len: usize) {
         if len > self.buffer.len() {
-            let len_min = if len > WRITE { self.write_len } else { BLOCK };
+            // In few steps, but a compressed file needs only a quarter of a hurried write.
+            let ample = self.write_len.min(2 * len.next_power_of_two());
+            let len_min = if len > WRITE { ample } else { BLOCK };
             let len = len.next_power_of_two().max(len_min);
             self.buffer.extend_with_zeros(len - self.buffer.len());
         }
