@@ -9,6 +9,7 @@ KINDS = {
     "log": "expect etcd's log lines",
     "deliberate": "expect behaviour that Raft-KV changes on purpose",
     "etcd": "fail with etcd too",
+    "order": "depend on an earlier test in the same process",
     "internals": "depend on etcd's peer protocol or Go's runtime",
     "missing": "need a missing feature",
 }

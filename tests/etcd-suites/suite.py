@@ -39,6 +39,7 @@ class Suite:
     """A suite's test program, with `server` in the place of etcd."""
 
     def __init__(self, name: str, programs: Path, server: Path, folder: Path) -> None:
+        self.name = name
         self.program = programs / f"{name}.test"
         self.folder = folder
         self.bin = folder / "bin"
@@ -66,6 +67,7 @@ class Suite:
         # With EXPECT_DEBUG, the output of servers and tools is in the log.
         env = {"PATH": os.environ["PATH"], "EXPECT_DEBUG": "true"}
         env |= {"HOME": str(scratch), "TMPDIR": str(scratch)}
+        env |= {"RAFT_KV_SEED": os.environ.get("RAFT_KV_SEED", ""), "RESULTS_DIR": str(self.folder)}
         start = time.monotonic()
         with log.open("wb") as output:
             code = subprocess.call(
