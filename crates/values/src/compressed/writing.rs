@@ -18,6 +18,8 @@ const HASH_LOG: u32 = 15;
 const TRIAL_BYTES: usize = 4 << 10;
 /// The trial must save its length divided by this.
 const SAVED_PART_MIN: usize = 8;
+/// The sixteenths of a file from which samples are taken. Every prefix is spread over the file.
+const SAMPLED: [usize; 16] = [8, 0, 12, 4, 14, 6, 10, 2, 15, 7, 11, 3, 13, 5, 9, 1];
 
 /// The choices of a writer. No reader depends on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,15 +80,23 @@ impl Compressor {
         Some(Compressor { compression, dictionary, context, lens, parts })
     }
 
+    /// Returns the samples for [`Compressor::new`]: one value from each of up to 16 groups of
+    /// values.
+    pub fn samples<T>(groups: &[T], sample_of: impl Fn(&T) -> Option<Bytes>) -> Vec<Bytes> {
+        let sampled = SAMPLED.map(|part| part * groups.len() / SAMPLED.len());
+        let distinct = sampled.iter().enumerate().filter(|(at, nth)| !sampled[..*at].contains(nth));
+        distinct.filter_map(|(_, nth)| sample_of(groups.get(*nth)?)).collect()
+    }
+
     /// Compresses values that are all in memory, and returns the result of [`Compressor::finish`].
     pub fn all(
         compression: Compression,
         values: &[Bytes],
         start: u64,
     ) -> Option<(HeaderPlace, Vec<Vec<u8>>)> {
-        // Up to 16 samples, and few of a short list, so that a failed trial costs little.
-        let step = values.len().div_ceil(16).max(8);
-        let samples = Vec::from_iter(values.iter().rev().step_by(step).cloned());
+        // Few samples of a short list, so that a failed trial costs little.
+        let samples =
+            Compressor::samples(&Vec::from_iter(values.rchunks(8)), |it| it.last().cloned());
         let bytes = values.iter().map(|value| value.len() as u64).sum();
         let mut compressor = Compressor::new(compression, &samples, bytes)?;
         compressor.add(values);

@@ -8,9 +8,6 @@ use store::{
 };
 use wire::checkpoint::{CompressedValues, DataFile};
 
-/// The sixteenths of a file from which samples are taken. Every prefix is spread over the file.
-const SAMPLED: [usize; 16] = [8, 0, 12, 4, 14, 6, 10, 2, 15, 7, 11, 3, 13, 5, 9, 1];
-
 /// Returns the length that a file would have without compression, which is equal at all members.
 pub(super) fn plain_len(file: &DataFile) -> u64 {
     file.compressed.map_or(file.len, |it| file.blocks_len.saturating_add(it.plain_len))
@@ -47,21 +44,13 @@ pub(super) fn compressor_for(
 ) -> Option<Compressor> {
     let blocks = Vec::from_iter(blocks.iter().copied().filter(|block| block.value_bytes() > 0));
     let bytes = blocks.iter().map(CheckpointBlock::value_bytes).sum();
-    Compressor::new(compression.filter(|it| bytes > it.sector_bytes)?, &samples(&blocks), bytes)
+    let compression = compression.filter(|it| bytes > it.sector_bytes)?;
+    Compressor::new(compression, &Compressor::samples(&blocks, sample_of), bytes)
 }
 
-/// Reads some values of these blocks. An unreadable one is zeros, as in the file.
-fn samples(blocks: &[CheckpointBlock<'_>]) -> Vec<Bytes> {
-    let (mut samples, mut taken) = (Vec::new(), Vec::new());
-    for nth in SAMPLED.map(|part| part * blocks.len() / SAMPLED.len()) {
-        // The value that has filled a block tends to be of the kind that has most of the bytes.
-        if !taken.contains(&nth)
-            && let Some(value) = blocks.get(nth).and_then(|block| block.values().pop())
-        {
-            let len = value.stub.len as usize;
-            samples.push(value.read(Purpose::Rewrite).unwrap_or_else(|_| vec![0; len].into()));
-            taken.push(nth);
-        }
-    }
-    samples
+/// Reads the value that has filled a block, which tends to be of the kind that has most of the
+/// bytes. An unreadable one is zeros, as in the file.
+fn sample_of(block: &CheckpointBlock<'_>) -> Option<Bytes> {
+    let value = block.values().pop()?;
+    Some(value.read(Purpose::Rewrite).unwrap_or_else(|_| vec![0; value.stub.len as usize].into()))
 }
