@@ -127,7 +127,7 @@ pub fn with_values(
 /// there are none.
 fn after_local_repair(dir: &Path) -> Option<Diagnosis> {
     let (overlay, mut is_changed) = (OverlayDisk::new(FileDisk::open_read_only(dir).ok()?), false);
-    combine::<_, FileDisk>(&overlay, &[], &mut |_| is_changed = true).ok()?;
+    combine(&overlay, &[], &mut |_| is_changed = true).ok()?;
     is_changed.then(|| diagnose_by_checksums(&overlay).ok())?
 }
 

@@ -10,6 +10,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use wal::{FileDisk, Lockable as _, LockedDisk, OverlayDisk, Wal, WalError};
 
+/// Maximum number of lost values that are named.
+const NAMED_VALUES_MAX: usize = 10;
+
 /// The arguments of `raft-kv recover`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -45,8 +48,9 @@ struct Survivor<'a> {
     is_excluded: bool,
     /// The data files with corrupt values, which a start does not read.
     values: Vec<CorruptValues>,
-    /// The number of values that are corrupt even with the pieces of the others.
-    lost_values: usize,
+    /// The key and the revision of each value that is intact in no directory, as a message names
+    /// them.
+    lost_values: Vec<String>,
 }
 
 /// Prints how far each log reaches and what may be lost. With `--new-cluster`, creates the cluster.
@@ -80,7 +84,7 @@ fn recover(options: &Options) -> Result<(), String> {
         .rev()
         .max_by_key(|one| {
             let is_intact = !one.is_completed && one.values.is_empty();
-            (one.diagnosis.has, one.diagnosis.is_whole(), is_intact, Reverse(one.lost_values))
+            (one.diagnosis.has, one.diagnosis.is_whole(), is_intact, Reverse(one.lost_values.len()))
         })
         .expect("one is required");
     let path = best.path.display();
@@ -105,6 +109,12 @@ fn recover(options: &Options) -> Result<(), String> {
     }
     let revision = force(best, &survivors, options.discard_readable_data, print)
         .map_err(|error| error.to_string())?;
+    if !best.lost_values.is_empty() {
+        print(format!(
+            "These values are lost: {}. `raft-kv doctor` lists all.",
+            name_values(&best.lost_values)
+        ));
+    }
     print(format!(
         "{path} is now the only member of a new cluster, at revision {revision}. Start it with its \
          usual flags, then start the other members with an empty --data-dir and --join. Restart \
@@ -130,7 +140,8 @@ fn force(
         print(format!("discarded entry {index} and all later ones, because it needs a lost value"));
     };
     let on_loss = accepts_loss.then_some(&on_loss as _);
-    let forced = server::force_new_cluster(&best.locked, &others, report, &mut cluster, on_loss);
+    let forced =
+        server::force_new_cluster(&best.locked, Some(&others), report, &mut cluster, on_loss);
     crate::restore::give_to_owner(best.path);
     forced
 }
@@ -190,15 +201,24 @@ fn readable_data_lost(
 
 /// Describes the values that a new cluster from `best` would lack, if there are any.
 fn values_lost(best: &Survivor<'_>) -> Option<String> {
-    (best.lost_values > 0).then(|| {
+    (!best.lost_values.is_empty()).then(|| {
         format!(
-            "{} of its values are corrupt, and no other directory has them intact in the same file; \
-             `raft-kv doctor` lists them. Pass the directories of more members, or leave this one \
-             out. To accept the loss, add --discard-readable-data. If a write since the last \
-             checkpoint needs such a value, that write and all later ones are lost too.",
-            best.lost_values
+            "{} of its values are corrupt, and intact in none of these directories: {}. Pass the \
+             directories of more members, or copies of them. To accept the loss, add \
+             --discard-readable-data. If a write since the last checkpoint needs such a value, that \
+             write and all later ones are lost too.",
+            best.lost_values.len(),
+            name_values(&best.lost_values)
         )
     })
+}
+
+fn name_values(versions: &[String]) -> String {
+    let mut names = Vec::from_iter(versions.iter().take(NAMED_VALUES_MAX).cloned());
+    if versions.len() > names.len() {
+        names.push(format!("and {} more", versions.len() - names.len()));
+    }
+    names.join(", ")
 }
 
 impl Survivor<'_> {
@@ -233,9 +253,14 @@ impl Survivor<'_> {
             return Ok(());
         }
         let overlay = OverlayDisk::new(self.locked.disk().clone());
-        combine(&overlay, others, &mut drop)?;
+        let others = Vec::from_iter(others.iter().cloned().map(OverlayDisk::new));
+        combine(&overlay, &others, &mut drop)?;
         let left = corrupt_values(&overlay, &mut |_, _| {}).unwrap_or_default();
-        self.lost_values = left.iter().map(|file| file.versions.len()).sum();
+        self.lost_values = left
+            .iter()
+            .flat_map(|file| &file.versions)
+            .map(|(key, revision)| format!("key \"{}\" at revision {revision}", key.escape_ascii()))
+            .collect();
         if self.diagnosis.needs_others {
             let damages = std::mem::take(&mut self.diagnosis.damages);
             self.diagnosis = Diagnosis { damages, ..diagnose(&overlay)? };
@@ -300,7 +325,7 @@ fn what_may_be_lost(best: &Survivor<'_>, survivors: &[Survivor<'_>]) -> String {
     let missing: Vec<String> =
         voters.clone().filter(|id| !is_whole(*id)).map(|id| label(members, id)).collect();
     if 2 * missing.len() < voters.clone().count() {
-        let loss = if best.lost_values == 0 { ", and no data is lost" } else { "" };
+        let loss = if best.lost_values.is_empty() { ", and no data is lost" } else { "" };
         return format!(
             "These directories hold a majority of the voters in its member list, so start them \
              normally. No new cluster is needed{loss}."

@@ -91,6 +91,25 @@ impl Remainder {
         self.records().filter_map(take).collect()
     }
 
+    /// Restores the lost values for which `find` returns the bytes.
+    pub fn restore_lost(&mut self, find: impl Fn(ValueRef) -> Option<Bytes>) {
+        let (mut values, mut lost, mut end) = (self.values.to_vec(), self.lost.clone(), 0);
+        for (record, stub) in self.records().filter_map(|it| it.stub().map(|stub| (it, stub))) {
+            let (address, start) = (record.at.0, end);
+            end += stub.len as usize;
+            if lost.contains(&address)
+                && let Some(zeros) = values.get_mut(start..end)
+                && let key = Bytes::copy_from_slice(record.key)
+                && let Some(bytes) = find(ValueRef::missing(&Arc::default(), address, stub, key))
+                && stub.matches(&bytes)
+            {
+                zeros.copy_from_slice(&bytes);
+                lost.retain(|it| *it != address);
+            }
+        }
+        (self.values, self.lost) = (values.into(), lost);
+    }
+
     fn records(&self) -> impl Iterator<Item = Record<'_>> {
         let bounds = [&0].into_iter().chain(&self.record_ends).zip(&self.record_ends);
         bounds.zip(0..).map_while(|((start, end), index)| {
@@ -147,18 +166,20 @@ fn reference(block: &Arc<BlockValues>, at: Address, record: &[u8]) -> Option<Val
     Some(ValueRef { block: Arc::clone(block), address: at.0, stub, key })
 }
 
-/// Returns the separate value and the revision of each `reachable` version of some `encoded` blocks.
-/// The values are read from this file alone.
+/// Returns the separate value and the revision of each version in some `encoded` blocks, or only of
+/// the `reachable` ones. The values are read from this file alone.
 ///
 /// # Errors
 /// [`Malformed`].
 pub fn stored_versions(
     mut encoded: &[u8],
-    reachable: &[u64],
+    reachable: Option<&[u64]>,
     mut section: ValueSection,
 ) -> Result<Vec<(ValueRef, i64)>, Malformed> {
     let (mut versions, cache) = (Vec::new(), Arc::default());
-    for reachable in reachable {
+    let mut masks = reachable.into_iter().flatten().copied();
+    while !encoded.is_empty() {
+        let reachable = masks.next().unwrap_or(u64::MAX);
         let block = EncodedBlock::take(&mut encoded).ok_or(Malformed)?;
         let Some(values) = ValueSection::take(Some(&mut section), &block, &cache)? else {
             continue;

@@ -112,3 +112,48 @@ fn cut_log_supplies_a_value_that_was_written_after_the_older_checkpoint() {
     restart_with_corrupt_values(&mut cluster, member);
     assert!(cluster.get(member, "new").unwrap().value.read(Purpose::Get).unwrap() == value);
 }
+
+#[test]
+fn recovery_takes_a_value_from_another_log_unless_its_entry_was_replaced() {
+    for is_replaced in [false, true] {
+        let (mut cluster, _) = cluster_with(3, b"");
+        let put_at_leader = |cluster: &mut Cluster, byte| {
+            let (key, leader) = ("key".into(), cluster.elect());
+            let put = pb::PutRequest { key, value: value(byte), ..Default::default() };
+            cluster.propose(leader, Proposal::new(RequestKind::Put, &put));
+            cluster.settle();
+        };
+        // The first leader stops with the value only in its log.
+        let behind = cluster.elect();
+        cluster.hung = Some(Vec::new());
+        if is_replaced {
+            cluster.isolate(behind);
+        }
+        put_at_leader(&mut cluster, if is_replaced { b'b' } else { b'a' });
+        let members = cluster.alive();
+        members.iter().for_each(|member| cluster.crash(*member, || true));
+        cluster.hung = None;
+        members.iter().filter(|it| **it != behind).for_each(|member| cluster.start(*member));
+        cluster.connect_all();
+        for byte in &b"acde"[usize::from(!is_replaced)..] {
+            put_at_leader(&mut cluster, *byte);
+            cluster.tick(10);
+        }
+        let ahead = cluster.elect();
+        let [ahead, behind] = [ahead, behind].map(|member| cluster.slots[&member].disk.copy());
+        // Its own log and files lose the value.
+        for (name, mut bytes) in ahead.files() {
+            if let Some(at) = bytes.windows(10).position(|it| it == b"headeraaaa") {
+                bytes[at] ^= 1;
+                ahead.put(&name, bytes);
+            }
+        }
+        let lost_with = |others: &[wal::MemoryDisk]| {
+            replica::combine(&ahead, others, &mut drop).unwrap();
+            let corrupt = replica::corrupt_values(&ahead, &mut |_, _| {}).unwrap();
+            corrupt.iter().map(|file| file.versions.len()).sum::<usize>()
+        };
+        assert_eq!(lost_with(&[]), 1);
+        assert_eq!(lost_with(&[behind]), usize::from(is_replaced));
+    }
+}

@@ -22,14 +22,15 @@ use wal::{FileDisk, LockedDisk};
 
 /// Makes the member of this directory the only one of a new cluster, and returns the revision of
 /// its store. A corrupt directory is first copied to its subdirectory `damaged-...`, and then
-/// completed with pieces of the `others`. `on_loss` is that of [`replica::force_new_cluster`]. Call
-/// [`check_all_stopped`] first.
+/// completed with its own pieces and those of the `others`, which are `None` if the caller has
+/// found it intact. `on_loss` is that of [`replica::force_new_cluster`]. Call [`check_all_stopped`]
+/// first.
 ///
 /// # Errors
 /// When the directory cannot be used.
 pub fn force_new_cluster(
     locked: &LockedDisk<FileDisk>,
-    others: &[FileDisk],
+    others: Option<&[FileDisk]>,
     report: Report<'_>,
     cluster: &mut Cluster,
     on_loss: Option<&dyn Fn(raft::Index)>,
@@ -43,12 +44,10 @@ pub fn force_new_cluster(
     };
     let own = cluster.known.get(cluster.own.into()).ok_or_else(was_removed)?;
     let draw = random_u64()?;
-    let is_damaged = is_damaged(data_dir).map_err(at)?;
-    if is_damaged {
+    if is_damaged(data_dir).map_err(at)? {
         keep_copy(data_dir, &data_dir.join(format!("damaged-{draw:x}"))).map_err(at)?;
     }
-    // The others may have values that are corrupt here.
-    if is_damaged || !others.is_empty() {
+    if let Some(others) = others {
         let combined = replica::combine(locked.disk(), others, report);
         combined.map_err(|error| StartError::Storage { path: data_dir.to_owned(), error })?;
     }
@@ -101,7 +100,7 @@ pub(super) fn follow_flag(
     if let Some(warning) = unchecked_members(cluster, addresses) {
         warn!("{warning}");
     }
-    let revision = force_new_cluster(locked, &[], &mut drop, cluster, None)?.0;
+    let revision = force_new_cluster(locked, None, &mut drop, cluster, None)?.0;
     let recorded = fs::write(data_dir.join(FORCED), "");
     recorded.and_then(|()| fs::File::open(data_dir)?.sync_all()).map_err(at)?;
     warn!(revision, "forced a new cluster with this member as its only member");

@@ -134,12 +134,15 @@ fn value_that_no_member_has_fails_only_its_own_reads_until_it_is_overwritten() {
 }
 
 #[test]
-fn recovery_takes_a_corrupt_value_from_another_directory() {
+fn recovery_loses_only_the_value_that_is_corrupt_in_all_directories() {
     block_on(async {
         let data = Data { keys: 200, value_bytes: 4096 };
         let mut cluster = start_with_files(2, data).await;
-        corrupt(&mut cluster.members[0], &data.value(70));
-        corrupt(&mut cluster.members[1], &data.value(100));
+        // All three are in one checked chunk of a file.
+        for (member, number) in cluster.members.iter_mut().zip([70, 71]) {
+            corrupt(member, &data.value(number));
+            flip(member, &data.value(72));
+        }
         let member = &mut cluster.members[0];
         member.flags.push("--force-new-cluster".to_owned());
         member.start();
@@ -149,14 +152,18 @@ fn recovery_takes_a_corrupt_value_from_another_directory() {
         let recover = async |directories: &str| {
             run(&[], &format!("recover {directories} --new-cluster")).await
         };
-        assert_prints(&recover(&bad).await, false, &["1 of its values are corrupt"]);
-        let printed = stdout(recover(&format!("{bad} {good}")).await);
+        assert_prints(&recover(&bad).await, false, &["2 of its values are corrupt"]);
+        let refused = recover(&format!("{bad} {good}")).await;
+        assert_prints(&refused, false, &["1 of its values are corrupt", "key0000072"]);
+        let printed = stdout(recover(&format!("{bad} {good} --discard-readable-data")).await);
+        assert!(printed.contains("are lost: key \"key0000072\""), "{printed}");
         let chosen = usize::from(printed.contains(&format!("{good} is the most up to date")));
         let member = &mut cluster.members[chosen];
         member.start();
         wait_until_member_serves(member).await;
         assert_has(member, data, 70).await;
-        assert_has(member, data, 100).await;
+        assert_has(member, data, 71).await;
+        assert_eq!(connect(member).range(get(72)).await.unwrap_err().code(), Code::DataLoss);
     });
 }
 

@@ -14,26 +14,26 @@ use wal::MemoryDisk;
 use wire::checkpoint::DataFile;
 
 /// Two blocks, which take a file each.
-const KEYS: u64 = 128;
-const OLD: FeatureLevel = FeatureLevel::FAST_PATHS;
-const NEW: FeatureLevel = FeatureLevel::COMPRESSED_VALUES;
+pub(super) const KEYS: u64 = 128;
+pub(super) const OLD: FeatureLevel = FeatureLevel::FAST_PATHS;
+pub(super) const NEW: FeatureLevel = FeatureLevel::COMPRESSED_VALUES;
 
-type Files = CheckpointFiles<MemoryDisk>;
+pub(super) type Files = CheckpointFiles<MemoryDisk>;
 
-fn noise(key: u64) -> Vec<u8> {
+pub(super) fn noise(key: u64) -> Vec<u8> {
     SplitMix64::new(key).bytes(2000)
 }
 
-fn text(key: u64) -> Vec<u8> {
+pub(super) fn text(key: u64) -> Vec<u8> {
     [&noise(key)[..200], &[b'.'; 1800]].concat()
 }
 
-fn open(disk: &MemoryDisk) -> (Files, Option<RestoredState>) {
+pub(super) fn open(disk: &MemoryDisk) -> (Files, Option<RestoredState>) {
     let (files, restored, _) = Files::open(disk.clone(), 0, 100_000, &mut |_, _| {}).unwrap();
     (files, restored)
 }
 
-fn frozen(store: &Store, feature_level: FeatureLevel) -> FrozenState {
+pub(super) fn frozen(store: &Store, feature_level: FeatureLevel) -> FrozenState {
     FrozenState {
         base: LogBase { position: Position::new(Term(1), Index(1)), ..LogBase::default() },
         cluster: ClusterState { feature_level, ..ClusterState::new(Vec::new()) }.into(),
@@ -44,7 +44,7 @@ fn frozen(store: &Store, feature_level: FeatureLevel) -> FrozenState {
 }
 
 /// Returns the bytes of the data files that the work has written.
-fn write(files: &mut Files, work: CheckpointWork) -> u64 {
+pub(super) fn write(files: &mut Files, work: CheckpointWork) -> u64 {
     match files.carry_out(work, &mut |_| Ok(false)) {
         Ok(Some(CheckpointEvent::Written(written, _))) => {
             assert!(written.plain_bytes > KEYS * 1000, "{written:?}");
@@ -54,7 +54,11 @@ fn write(files: &mut Files, work: CheckpointWork) -> u64 {
     }
 }
 
-fn member(value: fn(u64) -> Vec<u8>, level: FeatureLevel, compression: Compression) -> Files {
+pub(super) fn member(
+    value: fn(u64) -> Vec<u8>,
+    level: FeatureLevel,
+    compression: Compression,
+) -> Files {
     let (mut store, mut files) = (Store::new(), open(&MemoryDisk::default()).0);
     for key in 0..KEYS {
         let (key, value) = (key.to_string().into(), value(key).into());
@@ -76,7 +80,7 @@ fn faults(disk: &MemoryDisk, value: fn(u64) -> Vec<u8>) -> (usize, usize) {
     ((0..KEYS).filter(is_unreadable).count(), view.cache().take_corruption().count())
 }
 
-fn destroy_sector(disk: &MemoryDisk, file: &DataFile, offset: u64) {
+pub(super) fn destroy_sector(disk: &MemoryDisk, file: &DataFile, offset: u64) {
     let name = data_name(file.digest);
     let mut bytes = disk.take(&name).unwrap();
     bytes[offset as usize / 4096 * 4096..][..4096].fill(0xa5);
@@ -136,7 +140,7 @@ fn members_with_different_compressors_replace_each_others_corrupt_files() {
     destroy_sector(&own.disk, &manifest.files[0], 0);
     destroy_sector(&other.disk, &of_other.files[1], 0);
     let sources: [Source<'_>; 1] = [&|request| Some(serve_pieces(&other.disk, None, request))];
-    let mut fetcher = DataFileFetcher::new(&own.disk, &sources, false);
+    let mut fetcher = DataFileFetcher::new(&own.disk, &sources, &[]);
     assert!(fetcher.complete_own(&manifest, &mut drop).unwrap());
     assert!(open(&own.disk).0.kept[0].files[0].compressed.is_some());
     assert_eq!(faults(&own.disk, text), (0, 0));
@@ -165,7 +169,8 @@ fn checkpoint_from_before_compression_is_repaired_from_compressed_twins() {
     destroy_sector(&own.disk, &manifest.files[0], 0);
     destroy_sector(&own.disk, &manifest.files[1], 50_000);
     let sources: [Source<'_>; 1] = [&|request| Some(serve_pieces(&other.disk, None, request))];
-    let mut fetcher = DataFileFetcher::new(&own.disk, &sources, true);
+    let directories = [own.disk.clone(), other.disk.clone()];
+    let mut fetcher = DataFileFetcher::new(&own.disk, &sources, &directories);
     assert!(fetcher.complete_own(manifest, &mut drop).unwrap());
     assert_eq!(open(&own.disk).0.kept, own.kept);
     assert_eq!(faults(&own.disk, text), (0, 0));
@@ -186,7 +191,9 @@ fn twins_are_combined_unless_their_corrupt_parts_overlap() {
             destroy_sector(&other.disk, twin, 70_000);
             let sources: [Source<'_>; 1] =
                 [&|request| Some(serve_pieces(&other.disk, None, request))];
-            let mut fetcher = DataFileFetcher::new(&own.disk, &sources, true);
+            // The other directory supplies only intact chunks, as a peer does.
+            let directories = [own.disk.clone()];
+            let mut fetcher = DataFileFetcher::new(&own.disk, &sources, &directories);
             assert!(fetcher.complete_own(&own.kept[0], &mut drop).unwrap());
             assert_eq!(faults(&own.disk, value) == (0, 0), is_repaired, "{own_level:?} {percent}");
         }

@@ -2,7 +2,7 @@
 
 use crate::checkpoint::files::file_check::read_manifest;
 use crate::checkpoint::files::logged_values::LoggedValues;
-use crate::checkpoint::files::value_files::{all_records, stored_versions};
+use crate::checkpoint::files::value_files::stored_versions;
 use crate::checkpoint::files::{CheckpointFiles, manifest};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -181,7 +181,7 @@ fn read_file<D: Disk>(
     if is_swapped && let Some(compressed) = &mut file.compressed {
         std::mem::swap(&mut compressed.header_offset, &mut compressed.copy_offset);
     }
-    let versions = match stored_versions(disk, &file, &all_records(&file)) {
+    let versions = match stored_versions(disk, &file, None) {
         Ok(versions) => versions,
         Err(error) => {
             use std::io::ErrorKind::{InvalidData, NotFound};

@@ -41,14 +41,12 @@ pub fn corrupt_values<D: Disk>(
         let name = data_name(file.digest);
         if file.blocks_len > 0
             && (!file.lost.is_empty() || check_file(disk, &name, &mut buffer).is_err())
-            && let Ok(mut versions) = stored_versions(disk, file, &file.reachable)
+            && let Ok(mut versions) = stored_versions(disk, file, Some(&file.reachable))
         {
             let is_readable = |value: &ValueRef| value.read(Purpose::Rewrite).is_ok();
             versions.retain(|(value, _)| !is_readable(value));
             // A member reads lost values from their origins again.
-            for old in
-                file.origins.iter().filter_map(|it| stored_versions(disk, it, &it.reachable).ok())
-            {
+            for old in file.origins.iter().filter_map(|it| stored_versions(disk, it, None).ok()) {
                 let intact = old.iter().map(|(value, _)| value).filter(|it| is_readable(it));
                 let intact: BTreeSet<u64> = intact.map(|value| value.address).collect();
                 versions.retain(|(value, _)| !intact.contains(&value.address));

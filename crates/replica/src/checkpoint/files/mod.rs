@@ -17,6 +17,9 @@ pub(crate) mod manifest;
 pub(crate) mod names;
 pub(crate) mod pieces;
 pub(crate) mod reading;
+mod salvage;
+#[cfg(test)]
+mod salvage_tests;
 mod twins;
 mod value_files;
 mod write;

@@ -5,6 +5,7 @@ use crate::checkpoint::files::incoming::CHUNK_BYTES_MAX;
 use crate::checkpoint::files::manifest;
 use crate::checkpoint::files::names::{ARRIVING, OBSOLETE, OUTVOTED, SET_ASIDE, data_name};
 use crate::checkpoint::files::reading::check_file;
+use crate::checkpoint::files::salvage::Salvage;
 use crate::checkpoint::files::twins::{self, CHECKED_BYTES, FILE_BYTES_MAX};
 use crate::checkpoint::files::value_files::check_blocks;
 use crate::disk::pieces::source::{Report, Source};
@@ -90,14 +91,15 @@ pub(crate) struct DataFileFetcher<'a, D: Disk> {
     /// The sources' files with separate values, by the digests of their blocks and their own, once
     /// a twin was needed.
     offered: Option<BTreeMap<(u64, u64), DataFile>>,
-    /// Whether a file is also fetched if only its separate values are corrupt.
-    checks_values: bool,
+    /// All directories of a recovery, including `disk`. Without any, separate values are not
+    /// verified, because a running member repairs those.
+    directories: &'a [D],
 }
 
 impl<'a, D: Disk> DataFileFetcher<'a, D> {
-    pub(crate) fn new(disk: &'a D, sources: &'a [Source<'a>], checks_values: bool) -> Self {
+    pub(crate) fn new(disk: &'a D, sources: &'a [Source<'a>], directories: &'a [D]) -> Self {
         let (is_intact, rebuilt, offered) = Default::default();
-        DataFileFetcher { disk, sources, is_intact, rebuilt, offered, checks_values }
+        DataFileFetcher { disk, sources, is_intact, rebuilt, offered, directories }
     }
 
     /// Fetches the corrupt and missing data files of a checkpoint, durably. Returns whether it is
@@ -108,32 +110,23 @@ impl<'a, D: Disk> DataFileFetcher<'a, D> {
         manifest: &mut Manifest,
         report: Report<'_>,
     ) -> io::Result<bool> {
-        let mut buffer = Vec::new();
+        let (mut buffer, salvage) = (Vec::new(), Salvage::new(self.directories, manifest));
         for file in &manifest.files {
             if !self.is_intact.contains_key(&file.digest) {
                 let is_usable = check_blocks(self.disk, file, &mut buffer).is_ok();
                 let is_whole = is_usable
                     && (file.blocks_len == 0
-                        || !self.checks_values
+                        || !self.is_recovery()
                         || check_file(self.disk, &data_name(file.digest), &mut buffer).is_ok());
                 let is_whole = is_whole || self.fetch(file, report)?;
                 self.is_intact.insert(file.digest, is_whole || is_usable);
-                if !is_whole {
-                    self.rebuild(file, manifest.cluster_id, report)?;
+                if !is_whole || self.is_recovery() && !file.lost.is_empty() {
+                    self.rebuild(file, manifest.cluster_id, &salvage, report)?;
                 }
             }
         }
-        // Values that this member has lost may be intact in a source's copy of their old file.
-        for origin in manifest::origins(manifest) {
-            if self.checks_values
-                && check_file(self.disk, &data_name(origin.digest), &mut buffer).is_err()
-                && !self.fetch(origin, report)?
-            {
-                self.rebuild(origin, manifest.cluster_id, report)?;
-            }
-        }
         self.name_rebuilt(&mut manifest.files);
-        manifest.store.iter_mut().for_each(|store| self.name_rebuilt(&mut store.origins));
+        manifest.store.iter_mut().for_each(|store| salvage.restore_remainder(store));
         Ok(manifest.files.iter().all(|file| self.is_intact[&file.digest]))
     }
 
@@ -173,20 +166,39 @@ impl<'a, D: Disk> DataFileFetcher<'a, D> {
         Ok(true)
     }
 
-    /// Rebuilds a file, if the sources have twins of it, and each value is intact in some copy.
-    fn rebuild(&mut self, file: &DataFile, cluster: u64, report: Report<'_>) -> io::Result<()> {
-        if file.blocks_len == 0 || self.rebuilt.contains_key(&file.digest) {
+    fn is_recovery(&self) -> bool {
+        !self.directories.is_empty()
+    }
+
+    /// Rebuilds a file value by value. Only a recovery accepts that some values are lost, because a
+    /// member that repairs itself may reach other peers later.
+    fn rebuild(
+        &mut self,
+        file: &DataFile,
+        cluster: u64,
+        salvage: &Salvage<'_, D>,
+        report: Report<'_>,
+    ) -> io::Result<()> {
+        if file.blocks_len == 0 {
             return Ok(());
         }
+        let is_recovery = self.is_recovery();
         let offered = self.offered.get_or_insert_with(|| value_files_of(self.sources, cluster));
         let alike = offered.range((file.blocks_digest, 0)..=(file.blocks_digest, u64::MAX));
         let twins = Vec::from_iter(alike.map(|it| it.1).filter(|it| it.digest != file.digest));
-        if !twins.is_empty()
-            && let Some((content, compressed)) =
-                twins::combine(self.disk, file, &twins, self.sources)
+        if (is_recovery || !twins.is_empty())
+            && let Some((mut content, values)) =
+                twins::combine(self.disk, file, &twins, (self.sources, salvage))
+            && let lost = twins::lost(&values)
+            && (is_recovery || lost.is_empty())
         {
+            let compressed = twins::append_values(&mut content, file, values);
             let ContentId { digest, len } = self.store(None, &content)?;
-            let (lost, origins) = Default::default();
+            // The old file stays for the lost values, because its fault may be temporary.
+            let mut old = file.clone();
+            let mut origins = std::mem::take(&mut old.origins);
+            origins.push(old);
+            origins.retain(|origin| !lost.is_empty() && origin.digest != digest);
             let rebuilt = DataFile { digest, len, compressed, lost, origins, ..file.clone() };
             self.is_intact.insert(digest, true);
             self.rebuilt.insert(file.digest, rebuilt);
@@ -195,10 +207,9 @@ impl<'a, D: Disk> DataFileFetcher<'a, D> {
         Ok(())
     }
 
-    /// Replaces files and origins by the rebuilt ones.
+    /// Replaces files by the rebuilt ones.
     fn name_rebuilt(&self, files: &mut [DataFile]) {
         for file in files {
-            self.name_rebuilt(&mut file.origins);
             if let Some(rebuilt) = self.rebuilt.get(&file.digest) {
                 let reachable = std::mem::take(&mut file.reachable);
                 let is_incompressible = file.is_incompressible;

@@ -87,15 +87,23 @@ pub(crate) fn newest_readable_manifest<D: Disk>(
     disk: &D,
     cluster: u64,
 ) -> io::Result<Option<(LogBase, Manifest)>> {
+    let newest = readable_manifests(disk, cluster)?.next();
+    Ok(newest.map(|manifest| (manifest::base(&manifest), manifest)))
+}
+
+/// Iterates over all such manifests, newest first.
+pub(super) fn readable_manifests<D: Disk>(
+    disk: &D,
+    cluster: u64,
+) -> io::Result<impl Iterator<Item = Manifest>> {
     let mut names = disk.names()?;
     names.retain(|name| manifest::is_name(name) || is_set_aside(name));
     names.sort_unstable();
     let mut buffer = Vec::new();
-    let newest = names.iter().rev().find_map(|name| {
-        read_checked_file(&disk.open(name).ok()?, &mut buffer).ok()?;
+    Ok(names.into_iter().rev().filter_map(move |name| {
+        read_checked_file(&disk.open(&name).ok()?, &mut buffer).ok()?;
         manifest::decode_own(&buffer, cluster).ok()
-    });
-    Ok(newest.map(|manifest| (manifest::base(&manifest), manifest)))
+    }))
 }
 
 #[cfg(test)]

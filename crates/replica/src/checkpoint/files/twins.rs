@@ -4,11 +4,12 @@
 //! digests. The blocks are verified by their digest, and each value by its record.
 
 use crate::checkpoint::files::compression::{describe, value_section};
-use crate::checkpoint::files::value_files::{ValueFiles, all_records, digest_of_blocks};
+use crate::checkpoint::files::salvage::{Salvage, Wanted};
+use crate::checkpoint::files::value_files::{ValueFiles, check_blocks, digest_of_blocks};
 use crate::disk::pieces::source::Source;
 use bytes::Bytes;
 use std::sync::Arc;
-use store::{Compression, Compressor, Purpose};
+use store::{Compression, Compressor, Purpose, ValueRef};
 use wal::{ContentId, Disk};
 use wire::checkpoint::{CompressedValues, DataFile};
 use wire::peer::{Chunk, ChunkRequest, PieceRequest};
@@ -18,32 +19,52 @@ pub(super) const CHECKED_BYTES: usize = 64 << 10;
 /// Maximum length of a file that a source may send: the limit of a protobuf message.
 pub(super) const FILE_BYTES_MAX: u64 = 2 << 30;
 
-/// Returns the content of a file that replaces `file`, unless a part is corrupt in all copies.
-/// It is compressed only if `file` is, so every manifest that names `file` may name it.
+/// Returns the blocks of a file, and its values as far as any copy has them intact. Returns `None`
+/// if the blocks are corrupt in all copies, or the local file has all that was found.
 pub(super) fn combine<D: Disk>(
     disk: &D,
     file: &DataFile,
     twins: &[&DataFile],
-    sources: &[Source<'_>],
-) -> Option<(Vec<u8>, Option<CompressedValues>)> {
+    (sources, salvage): (&[Source<'_>], &Salvage<'_, D>),
+) -> Option<(Vec<u8>, Vec<Wanted>)> {
     let copies = [twins, &[file]].concat();
     let contents = Vec::from_iter(copies.iter().map(|copy| fetch_intact_chunks(copy, sources)));
     // A source may have other content under one of the names, which would spoil the combination.
     let mut attempts = std::iter::once(&contents[..]).chain(contents.chunks(1));
-    let mut content = attempts.find_map(|contents| combine_blocks(file, contents))?;
+    let blocks =
+        salvage.blocks(file).or_else(|| attempts.find_map(|it| combine_blocks(file, it)))?;
 
     let local = ValueFiles::new(disk.clone());
+    let read = |(value, _): (ValueRef, i64)| (value.clone(), value.read(Purpose::Rewrite).ok());
+    let versions = store::stored_versions(&blocks, None, local.section(file)?).ok()?;
+    let mut values = Vec::from_iter(versions.into_iter().map(read));
+    let lost_before = lost(&values);
     let fetched = copies.iter().zip(contents).map(|(copy, content)| {
         value_section(copy, (Arc::new(content), file.blocks_len), &local.cache)
     });
-    // The local file also supplies the intact values of its corrupt chunks.
-    let sections = fetched.chain(local.section(file));
-    let versions = |section| store::stored_versions(&content, &all_records(file), section).ok();
-    let versions = Vec::from_iter(sections.filter_map(versions));
-    let read =
-        |nth: usize| versions.iter().find_map(|it| it.get(nth)?.0.read(Purpose::Rewrite).ok());
-    let values: Vec<Bytes> = (0..versions.first()?.len()).map(read).collect::<Option<_>>()?;
+    salvage.search_in(&mut values, &blocks, fetched);
+    salvage.search(&mut values);
+    let is_better =
+        lost(&values) != lost_before || check_blocks(disk, file, &mut Vec::new()).is_err();
+    is_better.then_some((blocks, values))
+}
 
+/// Returns the addresses of the values that were not found.
+pub(super) fn lost(values: &[Wanted]) -> Vec<u64> {
+    values.iter().filter(|it| it.1.is_none()).map(|it| it.0.address).collect()
+}
+
+/// Appends the values to the blocks of a file that replaces `file`, with zeros for the lost ones.
+/// They are compressed only if those of `file` are, so every manifest that names `file` may name
+/// the new one.
+pub(super) fn append_values(
+    content: &mut Vec<u8>,
+    file: &DataFile,
+    values: Vec<Wanted>,
+) -> Option<CompressedValues> {
+    let or_zeros =
+        |(value, found): Wanted| found.unwrap_or_else(|| vec![0; value.stub.len as usize].into());
+    let values: Vec<Bytes> = values.into_iter().map(or_zeros).collect();
     let compressed = file.compressed.and_then(|old| {
         let (place, parts) = Compressor::all(Compression::default(), &values, file.blocks_len)?;
         content.extend(parts.concat());
@@ -52,7 +73,7 @@ pub(super) fn combine<D: Disk>(
     if compressed.is_none() {
         values.iter().for_each(|value| content.extend_from_slice(value));
     }
-    Some((content, compressed))
+    compressed
 }
 
 /// Fetches a file, with zeros for the chunks that no source has intact. Such chunks at its end are

@@ -94,20 +94,16 @@ impl<D: Disk> Drop for Handle<D> {
     }
 }
 
-/// Returns the separate values of a file's `reachable` records, each with its revision.
+/// Returns the separate values of a file's records, or only of the `reachable` ones, with their
+/// revisions.
 pub(super) fn stored_versions<D: Disk>(
     disk: &D,
     file: &DataFile,
-    reachable: &[u64],
+    reachable: Option<&[u64]>,
 ) -> io::Result<Vec<(ValueRef, i64)>> {
     let Some(section) = ValueFiles::new(disk.clone()).section(file) else { return Ok(Vec::new()) };
     store::stored_versions(read_blocks(disk, file, &mut Vec::new())?, reachable, section)
         .map_err(|error| damaged(&error.to_string()))
-}
-
-/// Returns the masks that select all records of a file, reachable or not.
-pub(super) fn all_records(file: &DataFile) -> Vec<u64> {
-    vec![u64::MAX; file.blocks.len()]
 }
 
 /// Returns the hash of a file's blocks. The file's own checksums would mix them with values.

@@ -15,19 +15,16 @@ use wire::peer::PieceRequest;
 ///
 /// # Errors
 /// When META cannot be read, or the disk fails.
-pub fn combine<D: Disk, O: Disk>(
-    disk: &D,
-    others: &[O],
-    report: Report<'_>,
-) -> Result<(), StorageError> {
+pub fn combine<D: Disk>(disk: &D, others: &[D], report: Report<'_>) -> Result<(), StorageError> {
     let source = |other| move |request: &PieceRequest| Some(serve_pieces(other, None, request));
     let sources: Vec<_> = others.iter().map(source).collect();
     let sources: Vec<Source<'_>> = sources.iter().map(|source| source as Source<'_>).collect();
+    let directories = [std::slice::from_ref(disk), others].concat();
     let mut restored = BTreeSet::new();
     // A rebuilt batch can identify the entries of its neighbour.
     loop {
         let before = restored.len();
-        restored.extend(fetch_pieces(disk, &sources, true, report)?.batches);
+        restored.extend(fetch_pieces(disk, &sources, &directories, report)?.batches);
         if restored.len() == before {
             return Ok(());
         }

@@ -24,15 +24,15 @@ pub(super) struct Fetched {
 }
 
 /// Restores the corrupt and missing pieces of a directory that `others` can supply, durably, and
-/// discards nothing. The caller holds the directory's lock, and the log is not open. Separate values
-/// are verified only if `checks_values`, because a running member repairs those.
+/// discards nothing. The caller holds the directory's lock, and the log is not open. A recovery
+/// passes all its `directories`, from which corrupt separate values are then restored too.
 ///
 /// # Errors
 /// When META cannot be read, or the disk fails.
 pub(super) fn fetch_pieces<D: Disk>(
     disk: &D,
     others: &[Source<'_>],
-    checks_values: bool,
+    directories: &[D],
     report: Report<'_>,
 ) -> Result<Fetched, StorageError> {
     if is_outvoted(disk) {
@@ -42,7 +42,7 @@ pub(super) fn fetch_pieces<D: Disk>(
     // The directory itself has the intact chunks of its corrupt files, and manifests set aside.
     let own = |request: &PieceRequest| Some(serve_pieces(disk, None, request));
     let sources = [&[&own as Source<'_>], others].concat();
-    let mut files = DataFileFetcher::new(disk, &sources, checks_values);
+    let mut files = DataFileFetcher::new(disk, &sources, directories);
 
     let own_checkpoints = Candidate::read_own(disk, identity.cluster).map_err(of_files)?;
     let mut complete = Position::ORIGIN;

@@ -71,7 +71,7 @@ impl PieceRepair {
         let (known, mut has_restored) = (self.batches.len(), false);
         // Only a running member manages the space for a whole checkpoint.
         let sources = if is_obsolete(disk) { &[] } else { peers };
-        let Fetched { checkpoint, batches } = fetch_pieces(disk, sources, false, &mut |piece| {
+        let Fetched { checkpoint, batches } = fetch_pieces(disk, sources, &[], &mut |piece| {
             has_restored = true;
             report(piece);
         })?;
