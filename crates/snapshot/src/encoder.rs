@@ -209,7 +209,7 @@ impl Records {
                 records.sort_unstable();
                 pick(&records)
             }
-            Bucket::Keys | Bucket::Other => None,
+            Bucket::Keys | Bucket::Members | Bucket::Other => None,
         }
     }
 }

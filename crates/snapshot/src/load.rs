@@ -54,7 +54,7 @@ pub fn load(
     if !loader.has_keys_bucket {
         return Err(Error::NotASnapshot);
     }
-    let Metadata { auth, leases, compacted, generation, level } = loader.metadata;
+    let Metadata { auth, leases, compacted, generation, level, is_of_etcd } = loader.metadata;
     let auth = Auth::from_etcd(auth).map_err(Error::corrupt)?;
     for (id, ttl) in leases {
         loader.import.add_lease(LeaseId(id), ttl).map_err(Error::corrupt)?;
@@ -62,7 +62,9 @@ pub fn load(
     let imported = loader.import.finish(loader.revision, compacted.unwrap_or(-1));
     let Imported { mut store, missing_leases } = imported.map_err(Error::corrupt)?;
     store.set_bump_revision(loader.bump_revision);
-    let level = level.unwrap_or(FeatureLevel::FIRST);
+    // A level in a file of etcd is that of an earlier cluster, from whose snapshot etcd was
+    // restored.
+    let level = level.filter(|_| !is_of_etcd).unwrap_or(FeatureLevel::FIRST);
     Ok(Contents { store, auth, generation, level, missing_leases })
 }
 

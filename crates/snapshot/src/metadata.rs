@@ -17,6 +17,8 @@ pub(crate) struct Metadata {
     pub(crate) compacted: Option<i64>,
     pub(crate) generation: i64,
     pub(crate) level: Option<FeatureLevel>,
+    /// Whether etcd has written to the file. Its restore adds the members, and keeps unknown keys.
+    pub(crate) is_of_etcd: bool,
 }
 
 impl Metadata {
@@ -28,6 +30,7 @@ impl Metadata {
                 let schema::Lease { id, ttl } = decode(value, "lease")?;
                 self.leases.push((id, ttl));
             }
+            (Bucket::Members, _) => self.is_of_etcd = true,
             (Bucket::Users, _) => self.auth.users.push(decode(value, "user")?),
             (Bucket::Roles, _) => self.auth.roles.push(decode(value, "role")?),
             (Bucket::Auth, schema::AUTH_ENABLED) => match value {

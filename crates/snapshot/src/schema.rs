@@ -38,8 +38,10 @@ pub(crate) enum Bucket {
     Users,
     Keys,
     Leases,
+    /// Only etcd writes records to it.
+    Members,
     Meta,
-    /// Members, alarms and the cluster version, which a new cluster does not inherit.
+    /// Removed members, alarms and the cluster version, which a new cluster does not inherit.
     #[default]
     Other,
 }
@@ -53,7 +55,7 @@ pub(crate) const BUCKETS: [(&[u8], Bucket); 10] = [
     (b"cluster", Bucket::Other),
     (b"key", Bucket::Keys),
     (b"lease", Bucket::Leases),
-    (b"members", Bucket::Other),
+    (b"members", Bucket::Members),
     (b"members_removed", Bucket::Other),
     (b"meta", Bucket::Meta),
 ];

@@ -6,6 +6,8 @@ use crate::{Contents, Encoder, Error, HashCheck, Reader, load, status};
 use replica::{Auth, FeatureLevel};
 use store::{Command, Compact, DeleteRange, LeaseGrant, LeaseId, Put, Revision, Store, Version};
 
+type Records<'a> = &'a [(&'a [u8], &'a [u8])];
+
 fn store(keys: usize, value_bytes: usize) -> Store {
     let mut store = Store::new();
     let mut apply = |command| drop(store.apply(&command).unwrap());
@@ -32,9 +34,13 @@ fn read(file: &Vec<u8>, check: HashCheck) -> Result<Contents, Error> {
 }
 
 /// Writes a database without a hash, from the records of the buckets `key` and `meta`.
-fn database(keys: &[(&[u8], &[u8])], meta: &[(&[u8], &[u8])]) -> Vec<u8> {
+fn database(keys: Records<'_>, meta: Records<'_>) -> Vec<u8> {
+    database_of(&[(b"key", keys), (b"meta", meta)])
+}
+
+fn database_of(buckets: &[(&'static [u8], Records<'_>)]) -> Vec<u8> {
     let write = |writer: &mut Writer| {
-        for (name, records) in [(&b"key"[..], keys), (b"meta", meta)] {
+        for (name, records) in buckets {
             records.iter().for_each(|(key, value)| writer.add(key, &[value]));
             writer.end_bucket(name);
         }
@@ -158,4 +164,15 @@ fn feature_level_is_restored_as_far_as_this_release_supports_it() {
         let encoder = Encoder::new(store(4, 1).as_view(), &Auth::default(), 0, FeatureLevel(saved));
         assert_eq!(read(&encoder.into_bytes(), HashCheck::Required).unwrap().level.0, loaded);
     }
+}
+
+#[test]
+fn feature_level_is_ignored_once_etcd_has_restored_the_file() {
+    let level_with = |members: Records<'_>| {
+        let meta: Records<'_> = &[(schema::FEATURE_LEVEL, &[0, 0, 0, 19])];
+        let file = database_of(&[(b"key", &[]), (b"members", members), (b"meta", meta)]);
+        read(&file, HashCheck::Skipped).unwrap().level
+    };
+    assert_eq!(level_with(&[]), FeatureLevel(19));
+    assert_eq!(level_with(&[(b"8e9e05c52164694d", b"{}")]), FeatureLevel::FIRST);
 }
