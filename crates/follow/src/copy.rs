@@ -8,16 +8,18 @@ use crate::comparison::{Absent, Compared, KeySet, compare};
 use crate::download::Download;
 use crate::error::Error;
 use crate::host::{Host, Member, Progress};
+use crate::positions::Reading;
 use crate::settings;
 use crate::source::Source;
 use snapshot::Reader;
 use wire::log::{CopiedSettings, CopiedVersion};
 
-/// Copies everything that the store lacks.
+/// Copies everything that the store lacks. The `reading` is from before the call.
 pub(crate) async fn copy<H: Host>(
     host: &H,
     source: &Source<H::Connection>,
     session: u64,
+    reading: Reading,
     progress: Progress<'_>,
 ) -> Result<(), Error> {
     let mut snapshot = Download::begin(source).await?.finish(host, progress).await?;
@@ -26,9 +28,10 @@ pub(crate) async fn copy<H: Host>(
     let Compared { next, bump_revision, mut kept, .. } =
         compare(&mut snapshot, &state, progress).await?;
     // After a restore or a forced new cluster, the keys that the source has lost look deleted.
+    // The second reading covers a restore after the first one.
     let is_restored = bump_revision > revision
         || snapshot.auth.has_new_history_since(&state.cluster.auth)
-        || source.has_skipped(revision).await?;
+        || Reading::take(source).await?.shows_restore(&state);
     let has_had_copy = state.following().partial.is_none_or(|it| it.whole_revision > 0);
     if let Some(kept) = kept.as_mut().filter(|_| is_restored && has_had_copy)
         && let Some(key) = Absent::new(kept, state.store.clone(), 0).next().await.first()
@@ -43,6 +46,7 @@ pub(crate) async fn copy<H: Host>(
     let compacted_here = compacted.min(revision).max(0);
     let first = CopiedSettings { users, leases, compacted: compacted_here, ..Default::default() };
     settings::commit(host, session, first).await?;
+    reading.record(host, session).await?;
 
     let batch = Batch::new(session, Some(compacted));
     let mut copying = Copying { snapshot, next, batch, bump_revision, progress };

@@ -4,9 +4,10 @@ use crate::copy::copy;
 use crate::error::Error;
 use crate::events::Events;
 use crate::host::{Host, Progress, State, commit, current, report};
+use crate::positions::Reading;
 use crate::sampling::sample;
 use crate::settings::{self, poll, poll_users, refresh_users};
-use crate::source::Source;
+use crate::source::{Kind, Source};
 use crate::spool::Spool;
 use crate::status::needs_source;
 use crate::{direct_clients, fences, rivals, succession};
@@ -118,6 +119,7 @@ async fn session<H: Host>(
     let source = Source::any(host, attempts.count).await?;
     source.require(following.source)?;
     let revision = source.revision_from(own).await?;
+    let reading = Reading::take(&source).await?;
     let first_attempt = crate::promotion::first_attempt(host)?;
     let attach = Step::Attach(Attach { source: source.cluster, revision: 0, first_attempt });
     commit(host, if following.source == 0 { attach } else { Step::EndSession(following.session) })
@@ -136,10 +138,10 @@ async fn session<H: Host>(
         if needs_copy {
             info!(source = format_args!("{:x}", source.cluster), revision, "copying the source");
             attempts.copying_since = Some(Instant::now());
-            copy(host, &source, session, progress).await?;
+            copy(host, &source, session, reading, progress).await?;
             (attempts.needs_copy, attempts.copying_since) = (false, None);
         }
-        stay_current(host, &source, &spool, session).await
+        stay_current(host, &source, &spool, (session, reading), needs_copy).await
     };
     tokio::select! {
         biased;
@@ -168,9 +170,13 @@ async fn stay_current<H: Host>(
     host: &H,
     source: &Source<H::Connection>,
     spool: &Spool<'_, H>,
-    session: u64,
+    (session, reading): (u64, Reading),
+    has_copied: bool,
 ) -> Result<Infallible, Error> {
     let state = host.state();
+    // A restored source reuses auth revisions, and a restore of etcd may leave no trace.
+    let has_etcd_users = source.kind == Kind::Etcd && state.cluster.auth.revision() > 1;
+    let doubts_users = !has_copied && (has_etcd_users || reading.shows_restore(&state));
     let (events, revision) = (Events::new(&state.store, session), state.store.revision().0);
     drop(state);
     let recovered = async {
@@ -178,11 +184,18 @@ async fn stay_current<H: Host>(
         let next = source.revision().await?;
         host.until(|state| state.has_reached(next)).await;
         info!(source = format_args!("{:x}", source.cluster), revision, "following the source");
+        if doubts_users {
+            refresh_users(host, source, session).await?;
+        }
         if !host.state().following().obstacle.is_empty() {
             rehearse(host, source, session).await?;
             report(host, session, Finding::Obstacle(String::new())).await?;
         }
-        sample(host, source, session).await
+        tokio::select! {
+            biased;
+            failed = reading.track(host, source, session) => failed,
+            failed = sample(host, source, session) => failed,
+        }
     };
     tokio::select! {
         biased;

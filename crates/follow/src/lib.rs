@@ -34,6 +34,7 @@ mod host;
 mod lead;
 mod limits;
 mod operations;
+mod positions;
 mod promotion;
 mod relay;
 mod rivals;

@@ -85,18 +85,6 @@ impl<C: Connection> Source<C> {
         Ok(revision)
     }
 
-    /// Returns whether a release that keeps no record of a raised revision cannot have written all
-    /// revisions after `own`. Each needs an entry, and its restore begins a new log.
-    pub(crate) async fn has_skipped(&self, own: i64) -> Result<bool, Error> {
-        if self.kind != Kind::OldRaftKv {
-            return Ok(false);
-        }
-        let status = self.call("/etcdserverpb.Maintenance/Status", ()).await;
-        let pb::StatusResponse { header, raft_index, .. } = status.map_err(Error::of_source)?;
-        let revisions = header.unwrap_or_default().revision.saturating_sub(own);
-        Ok(u64::try_from(revisions).is_ok_and(|revisions| revisions > raft_index))
-    }
-
     /// Reads keys; `None` if their revision is compacted. The read is linearizable, because etcd's
     /// proxy caches the others, and the member that serves it may be behind.
     pub(crate) async fn range(

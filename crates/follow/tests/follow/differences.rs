@@ -1,5 +1,6 @@
 //! Makes the source differ from the follower, which must then be noticed.
 
+use crate::faults::Fault;
 use crate::machine::Operation;
 use crate::operators::Order;
 use crate::rules::keys;
@@ -47,21 +48,75 @@ fn leader_finds_a_changed_value_without_verify() {
 #[test]
 fn promotion_takes_the_users_of_a_restored_etcd_with_the_same_auth_revision() {
     run(0, Release::Etcd37, &mut Reached::default(), async |world| {
-        let add_user = || world.execute_at_source(&world.request(Operation::AddUser)).unwrap();
-        let earlier = world.source.borrow().machine.auth.clone();
-        put_some(world, 1);
-        add_user();
-        world.start_follower();
-        world.until_current().await;
-        let store = world.source.borrow().machine.store.copy();
-        world.source.borrow_mut().restore(store, earlier);
-        add_user();
-        // Long enough for a new session, which verifies the keys.
-        sleep(ms(20_000)).await;
+        restore_with_other_users(world).await;
         world.complete().await;
-        let users = world.follower().committed.borrow().auth.to_etcd();
-        assert!(users == world.source.borrow().machine.auth.to_etcd());
+        assert_same_users(world);
     });
+}
+
+#[test]
+fn restored_source_that_compacts_reused_revisions_deletes_no_key() {
+    // Entries without a revision hide a restore of etcd from the index, but not from the term.
+    for (elections, idle_entries) in [(0, 0), (1, 50)] {
+        for release in RELEASES {
+            run(0, release, &mut Reached::default(), async |world| {
+                let put = |key: &'static str| {
+                    world.command_source(Command::Put(world.put(key.into())));
+                };
+                put_some(world, 3);
+                let backup = world.source.borrow().machine.store.copy();
+                put("lost");
+                world.start_follower();
+                world.until_current().await;
+                (0..elections).for_each(|_| world.inject(Fault::SourceRestart, 100));
+                sleep(ms(10_000)).await;
+                replace_store(world, backup);
+                for _ in 0..idle_entries {
+                    world.execute_at_source(&world.request(Operation::Read)).unwrap();
+                }
+                ["new"; 3].into_iter().for_each(put);
+                world.compact_source(0);
+                sleep(ms(10_000)).await;
+                let own = world.follower().committed.borrow();
+                assert!(
+                    keys(own.store.as_view(), 0).iter().any(|it| it.key == "lost"),
+                    "{release:?}"
+                );
+                assert!(own.following.difference.contains("restored source"), "{release:?}");
+            });
+        }
+    }
+}
+
+#[test]
+fn standby_takes_the_users_of_a_restored_source_with_the_same_auth_revision() {
+    for release in [Release::Etcd37, Release::RaftKv] {
+        run(0, release, &mut Reached::default(), async |world| {
+            restore_with_other_users(world).await;
+            assert_same_users(world);
+        });
+    }
+}
+
+/// Gives the source of a current follower other users, with the same keys and auth revision.
+async fn restore_with_other_users(world: &Rc<World>) {
+    let add_user = || world.execute_at_source(&world.request(Operation::AddUser)).unwrap();
+    let earlier = world.source.borrow().machine.auth.clone();
+    put_some(world, 1);
+    add_user();
+    world.start_follower();
+    world.until_current().await;
+    let store = world.source.borrow().machine.store.copy();
+    world.source.borrow_mut().restore(store, earlier);
+    world.source_changed.notify_waiters();
+    add_user();
+    // Long enough for a new session, which verifies the keys.
+    sleep(ms(20_000)).await;
+}
+
+fn assert_same_users(world: &World) {
+    let users = world.follower().committed.borrow().auth.to_etcd();
+    assert!(users == world.source.borrow().machine.auth.to_etcd());
 }
 
 /// Runs a scenario that begins with a current follower.

@@ -1,7 +1,7 @@
 //! The responses to a follower's unary calls, of the modelled source and of a cluster's members.
 
 use crate::host::SimHost;
-use crate::source::{Release, Source};
+use crate::source::{RESTORE_TERMS, Release, Source};
 use crate::world::World;
 use bytes::Bytes;
 use follow::{Host as _, Member as _};
@@ -21,6 +21,9 @@ pub struct Responder {
     pub release: Release,
     pub cluster_id: u64,
     pub member: usize,
+    /// The Raft term, and the index of the last entry.
+    pub term: u64,
+    pub index: u64,
     pub store: View,
     pub auth: Arc<Auth>,
 }
@@ -50,6 +53,9 @@ impl World {
         };
         let response = match (path.rsplit('/').next().unwrap(), release) {
             ("Status", Release::RaftKv) => self.source.borrow().status(listed_fences()),
+            ("Status", _) if path.starts_with("/raftkv") => {
+                return Err(Status::unimplemented(path));
+            }
             ("Fence", Release::RaftKv) => {
                 let FenceRequestV2 { id, lifts, .. } = decode(request);
                 self.set_fence(id, !lifts);
@@ -112,7 +118,10 @@ impl SimHost {
             return Err(Status::unavailable("the source is being copied"));
         }
         let (cluster_id, auth) = (self.cluster_id(), Arc::clone(&cluster.auth));
-        Ok(Responder { release: Release::RaftKv, cluster_id, member: self.member, store, auth })
+        let (release, member) = (Release::RaftKv, self.member);
+        let term = 1 + RESTORE_TERMS * self.cluster().restorations.get();
+        let index = self.own().applied.get() as u64;
+        Ok(Responder { release, cluster_id, member, term, index, store, auth })
     }
 }
 
@@ -140,6 +149,10 @@ impl Responder {
                 pb::LeaseTimeToLiveResponse { id, granted_ttl, ..Default::default() }
                     .encode_to_vec()
             }
+            "Status" => {
+                let (header, raft_index) = (self.header(), self.index);
+                pb::StatusResponse { header, raft_index, ..Default::default() }.encode_to_vec()
+            }
             "AuthStatus" if self.release != Release::Etcd34 => {
                 let (auth_revision, enabled) = self.auth.version();
                 pb::AuthStatusResponse { auth_revision, enabled, header: None }.encode_to_vec()
@@ -164,7 +177,7 @@ impl Responder {
     fn header(&self) -> Option<pb::ResponseHeader> {
         let (cluster_id, member_id) = (self.cluster_id, self.member as u64 + 1);
         let revision = self.store.revision().0;
-        Some(pb::ResponseHeader { cluster_id, member_id, revision, ..Default::default() })
+        Some(pb::ResponseHeader { cluster_id, member_id, revision, raft_term: self.term })
     }
 }
 

@@ -25,6 +25,11 @@ pub enum Release {
 
 pub const RELEASES: [Release; 3] = [Release::Etcd37, Release::Etcd34, Release::RaftKv];
 
+/// The terms that a restore of Raft-KV skips: the milliseconds since the previous one.
+pub const RESTORE_TERMS: u64 = 60_000;
+/// The term and the index of a new etcd, and of a restored one.
+const FIRST_POSITION: (u64, u64) = (2, MEMBERS as u64);
+
 /// The committed state of the source, and the earlier states of the members that lag.
 pub struct Source {
     pub release: Release,
@@ -38,6 +43,9 @@ pub struct Source {
     pub starts: u64,
     /// Counts restorations, which also discard the requests in flight.
     pub restorations: u64,
+    /// The Raft term, and the index of the last entry.
+    pub term: u64,
+    index: u64,
     /// The member ids of etcd's CORRUPT alarms.
     alarms: BTreeSet<u64>,
     /// The state at which each member has paused, and the time at which it catches up.
@@ -54,6 +62,8 @@ impl Source {
             past_users: vec![Arc::default()],
             starts: 0,
             restorations: 0,
+            term: FIRST_POSITION.0,
+            index: FIRST_POSITION.1,
             alarms: BTreeSet::new(),
             lags: Default::default(),
         }
@@ -83,6 +93,8 @@ impl Source {
                 release: self.release,
                 cluster_id: self.cluster_id,
                 member,
+                term: self.term,
+                index: self.index,
                 store: self.machine.store.view(),
                 auth: Arc::clone(&self.machine.auth),
             },
@@ -97,9 +109,14 @@ impl Source {
         self.lags = Default::default();
         self.starts += 1;
         self.restorations += 1;
+        (self.term, self.index) = FIRST_POSITION;
+        if self.release == Release::RaftKv {
+            self.term += RESTORE_TERMS * self.restorations;
+        }
     }
 
     fn execute(&mut self, request: &Request) -> Result<i64, Status> {
+        self.index += 1;
         let Operation::Write(command) = &request.operation else {
             let revision = self.machine.execute(request)?;
             if matches!(request.operation, Operation::AddUser) {

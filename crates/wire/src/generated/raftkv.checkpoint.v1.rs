@@ -364,6 +364,9 @@ pub struct Following {
     /// The clusters that this one watches while it is primary, beside its source.
     #[prost(message, repeated, tag = "25")]
     pub rivals: ::prost::alloc::vec::Vec<Rival>,
+    /// A recent position of the source, by which a restore of it is recognized.
+    #[prost(message, optional, tag = "26")]
+    pub source_position: ::core::option::Option<SourcePosition>,
 }
 /// Nested message and enum types in `Following`.
 pub mod following {
@@ -416,6 +419,18 @@ pub mod following {
             }
         }
     }
+}
+/// A point in the Raft log of a source.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SourcePosition {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    /// A committed index; 0 if the source's kind needs none.
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    /// A revision that is not below the one at that index.
+    #[prost(int64, tag = "3")]
+    pub revision: i64,
 }
 /// A cluster that may accept writes beside this one.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

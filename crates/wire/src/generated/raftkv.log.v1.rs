@@ -237,7 +237,7 @@ pub struct SetRates {
 pub struct FollowChange {
     #[prost(
         oneof = "follow_change::Step",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22"
     )]
     pub step: ::core::option::Option<follow_change::Step>,
 }
@@ -297,7 +297,17 @@ pub mod follow_change {
         Explain(super::Hashes),
         #[prost(message, tag = "21")]
         SetRivals(super::SetRivals),
+        #[prost(message, tag = "22")]
+        NotePosition(super::NotePosition),
     }
+}
+/// Replaces `Following.source_position`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NotePosition {
+    #[prost(uint64, tag = "1")]
+    pub session: u64,
+    #[prost(message, optional, tag = "2")]
+    pub position: ::core::option::Option<crate::checkpoint::SourcePosition>,
 }
 /// Replaces `Following.rivals`.
 #[derive(Clone, PartialEq, ::prost::Message)]

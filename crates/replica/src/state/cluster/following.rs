@@ -102,6 +102,7 @@ impl Following {
             | Step::StepDown(_)
             | Step::TakeBack(_)
             | Step::NoteRelayed(_)
+            | Step::NotePosition(_)
             | Step::Ask(_)
             | Step::Explain(_)
             | Step::SetRivals(_) => RequestKind::Switchover,
@@ -182,6 +183,9 @@ impl Following {
             }
             Step::SetRivals(ref set) if set.session == self.session => {
                 self.0.rivals.clone_from(&set.rivals);
+            }
+            Step::NotePosition(note) if self.is_session(note.session) => {
+                self.0.source_position = note.position;
             }
             Step::Relay(relays) if self.follows() => self.0.relays = Some(relays),
             Step::NoteRelayed(new) if self.follows() => {
