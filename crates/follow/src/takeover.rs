@@ -7,7 +7,7 @@ use crate::rivals;
 use crate::source::{Kind, Source};
 use crate::succession::is_open;
 use proto::follow::{RunRequestV2, StatusResponse};
-use replica::{FeatureLevel, Following, SKIPPED_REVISIONS};
+use replica::{FeatureLevel, Following, SKIPPED_REVISIONS, takeover_skip};
 use std::time::Duration;
 use tasks::join_few;
 use tokio::time::{Instant, sleep};
@@ -52,6 +52,7 @@ pub(crate) async fn take_over(
     let outranks = request.is_forced
         && following.counterpart() == 0
         && cluster.feature_level >= FeatureLevel::SWITCHOVER;
+    let loss = |kept| loss(kept, takeover_skip(cluster.feature_level));
     let refused = |why: &str| Err(Error::obstacle(why));
     let mut generation = 0;
     match following.phase() {
@@ -176,7 +177,7 @@ async fn require_silence(
 }
 
 /// Returns a revision of the source if a restore or a promotion has raised it beyond those that
-/// this cluster knows, and otherwise 0. The usual skip would not pass a raised revision.
+/// this cluster knows, and otherwise 0. The usual skip may not pass a raised revision.
 fn raised(host: &impl Host, revision: i64) -> i64 {
     let state = host.state();
     let following = state.following();
@@ -255,10 +256,10 @@ async fn require_silence_at_peers(host: &impl Host, progress: Progress<'_>) -> R
     Ok(())
 }
 
-fn loss(kept: i64) -> String {
+fn loss(kept: i64, skip: i64) -> String {
     format!(
         "All writes that the source accepted after revision {kept} are lost, and so are its last changes \
-         of leases and users. The revision rises by {SKIPPED_REVISIONS} and the history is compacted, so \
+         of leases and users. The revision rises by {skip} and the history is compacted, so \
          watchers list again. The source is not fenced until this cluster reaches it: keep it stopped."
     )
 }

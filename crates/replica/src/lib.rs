@@ -137,7 +137,7 @@ pub use state::auth::{
 pub use state::cluster::ClusterState;
 pub use state::cluster::alarms::{ALARMS_MAX, Alarm, AlarmCause, Alarms};
 pub use state::cluster::following::succession::implied_generation;
-pub use state::cluster::following::{Following, SKIPPED_REVISIONS};
+pub use state::cluster::following::{Following, SKIPPED_REVISIONS, takeover_skip};
 pub use state::cluster::members::{MEMBERS_MAX, Member, MemberRefusal, Members, NoPeer};
 pub use state::cluster::times::{TimeSample, Times, plausible_seconds};
 pub use state::command::{

@@ -98,6 +98,23 @@ fn standby_takes_the_users_of_a_restored_source_with_the_same_auth_revision() {
     }
 }
 
+#[test]
+fn promotion_passes_the_raised_revision_of_a_source_that_it_has_not_seen() {
+    run(0, Release::RaftKv, &mut Reached::default(), async |world| {
+        put_some(world, 1);
+        world.start_follower();
+        world.until_current().await;
+        world.order(0, Order::Stop).await.unwrap().unwrap();
+        let backup = world.source.borrow().machine.store.copy();
+        replace_store(world, backup.bumped(1_000_000_000).unwrap());
+        put_some(world, 3);
+        world.inject(Fault::SourceRestart, 30_000);
+        world.order(0, Order::ForcedTakeOver).await.unwrap().unwrap();
+        let own = world.follower().committed.borrow().revision();
+        assert!(own > world.source.borrow().machine.revision());
+    });
+}
+
 /// Gives the source of a current follower other users, with the same keys and auth revision.
 async fn restore_with_other_users(world: &Rc<World>) {
     let add_user = || world.execute_at_source(&world.request(Operation::AddUser)).unwrap();

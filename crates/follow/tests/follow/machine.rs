@@ -3,7 +3,7 @@
 use crate::cluster::Entry;
 use proto::authpb;
 use raft::NodeId;
-use replica::{Alarm, AlarmCause, Alarms, Auth, Following};
+use replica::{Alarm, AlarmCause, Alarms, Auth, FeatureLevel, Following};
 use std::sync::Arc;
 use store::{Command, Store};
 use tonic::Status;
@@ -80,7 +80,7 @@ impl Machine {
 
     /// Applies a step of following. Returns false if it is void.
     pub fn follow(&mut self, step: &Step) -> bool {
-        self.following.apply(step, &mut self.store, &mut self.auth)
+        self.following.apply(step, FeatureLevel::LATEST, &mut self.store, &mut self.auth)
     }
 
     /// Executes a request, and returns the revision after it. An error changes nothing.

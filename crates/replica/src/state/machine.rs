@@ -414,9 +414,9 @@ impl StateMachine {
         }
         let before = self.whole_view().cloned();
         let (was_primary, compacted) = (self.cluster.following.is_primary(), self.compacted());
-        let ClusterState { following, auth, times, archived, alarms, .. } =
+        let ClusterState { feature_level, following, auth, times, archived, alarms, .. } =
             Arc::make_mut(&mut self.cluster);
-        let is_applied = following.apply(step, &mut self.store, auth);
+        let is_applied = following.apply(step, *feature_level, &mut self.store, auth);
         if is_applied && matches!(step, Step::Start(start) if start.discards) {
             following.note_discarded(index);
             (*times, *archived) = Default::default();

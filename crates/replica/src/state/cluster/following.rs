@@ -6,6 +6,7 @@
 pub(crate) mod succession;
 
 use crate::state::auth::Auth;
+use crate::state::feature_level::FeatureLevel;
 use crate::state::kind::RequestKind;
 use std::borrow::Cow;
 use std::ops::Deref;
@@ -17,12 +18,20 @@ use wire::log::follow_change::Step;
 use wire::log::follow_report::Finding;
 use wire::log::{Attach, CopiedSettings, CopiedVersion, CopyBatch, FollowReport, Promote};
 
-/// The revisions that a promotion without the source skips: more than that can have made meanwhile.
+/// The revisions that a restore skips by default: more than a cluster can have made meanwhile.
 pub const SKIPPED_REVISIONS: i64 = 1_000_000_000;
 /// The changes that one entry undoes: a few milliseconds.
 const UNDONE_CHANGES_MAX: usize = 4096;
 /// Maximum number of fences.
 const FENCES_MAX: usize = 256;
+
+/// Returns the revisions that a promotion without the source skips.
+///
+/// The lost source may have been restored unnoticed, even repeatedly. The lower levels skip no more
+/// than one restore, because release 0.2.0 must apply their entries alike.
+pub fn takeover_skip(level: FeatureLevel) -> i64 {
+    SKIPPED_REVISIONS * if level >= FeatureLevel::SWITCHOVER { 1000 } else { 1 }
+}
 
 /// The relation of the cluster to one that it follows, or that follows it.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -116,7 +125,13 @@ impl Following {
     }
 
     /// Applies a committed step. Returns false if it is void.
-    pub fn apply(&mut self, step: &Step, store: &mut Store, auth: &mut Arc<Auth>) -> bool {
+    pub fn apply(
+        &mut self,
+        step: &Step,
+        level: FeatureLevel,
+        store: &mut Store,
+        auth: &mut Arc<Auth>,
+    ) -> bool {
         match *step {
             Step::Attach(ref attach) => return self.attach(attach, store, auth),
             Step::EndSession(session) if self.is_session(session) => {
@@ -154,7 +169,7 @@ impl Following {
                 self.0.set_phase(Phase::Following);
             }
             Step::Promote(ref promote) => return self.promote(promote, store, auth),
-            Step::TakeOver(_) => return self.take_over(store),
+            Step::TakeOver(_) => return self.take_over(level, store),
             Step::Fence(id) => return self.fence(id),
             Step::Unfence(id) if self.phase() == Phase::Fenced => {
                 self.0.fences.retain(|fence| *fence != id);
@@ -327,7 +342,7 @@ impl Following {
         true
     }
 
-    fn take_over(&mut self, store: &mut Store) -> bool {
+    fn take_over(&mut self, level: FeatureLevel, store: &mut Store) -> bool {
         let kept = self.partial.map_or(store.revision().0, |partial| partial.whole_revision);
         if kept == 0 || !matches!(self.phase(), Phase::Following | Phase::TakingOver) {
             return false;
@@ -341,8 +356,8 @@ impl Following {
         }
         // The copy may be from before the source's own promotion.
         let last = store.revision().0.max(self.0.generation);
-        store.compact_up_to(last.saturating_add(SKIPPED_REVISIONS));
-        if self.0.generation > 0 {
+        store.compact_up_to(last.saturating_add(takeover_skip(level)));
+        if level >= FeatureLevel::SWITCHOVER {
             self.0.generation = store.revision().0;
         }
         (self.0.partial, self.0.promoted_at, self.0.was_source_lost) = (None, kept, true);

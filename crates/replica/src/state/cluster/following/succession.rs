@@ -4,8 +4,9 @@
 //! A generation is about the first revision of a cluster's time as primary. So the state of a release
 //! without generations implies one, and a promotion without the source exceeds every earlier one.
 
-use super::{Following, SKIPPED_REVISIONS};
+use super::{Following, SKIPPED_REVISIONS, takeover_skip};
 use crate::state::auth::Auth;
+use crate::state::feature_level::FeatureLevel;
 use raft::Index;
 use store::Store;
 use wire::checkpoint::following::Phase;
@@ -115,7 +116,8 @@ impl Following {
         }
         let (own, successor) = (store.revision().0, self.0.successor.take());
         let known = successor.map_or(0, |it| it.generation).max(self.generation());
-        store.compact_up_to(own.max(known).saturating_add(SKIPPED_REVISIONS));
+        let skip = takeover_skip(FeatureLevel::SWITCHOVER);
+        store.compact_up_to(own.max(known).saturating_add(skip));
         self.0.source = successor.map_or(self.source, |it| it.cluster);
         self.0.promoted_at = successor.map_or(own, |it| it.common_revision.min(own).max(1));
         (self.0.generation, self.0.was_source_lost) = (store.revision().0, true);
