@@ -95,7 +95,7 @@ wrong_machine_and_unwritable_backup_change_nothing() {
     scp other/other.bundle root@10.0.0.1:
     scp other/other.bundle root@10.0.0.2:
     fails_with "not an address of this machine" on m2 raft-kv setup install /root/other.bundle
-    fails_with "could not write its backup" on m1 raft-kv setup install /root/other.bundle
+    fails_with "could not write its backup" on m1 raft-kv setup install --new /root/other.bundle
     on m1 '[ ! -e /etc/raft-kv/member ] && [ ! -e /var/lib/raft-kv ]'
     has m1 UnitFileState disabled
     on m1 chown raft-kv /mnt/backup

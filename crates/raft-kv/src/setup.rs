@@ -123,8 +123,8 @@ fn cluster(options: Cluster) -> Result<String, String> {
         directory.create(wanted)?
     };
     report += "\nCopy each bundle to its machine, and run `raft-kv setup install BUNDLE` there as \
-               root.\n\nAll of these files are secret. Store a copy away from the members and the \
-               archive:\n  ca.key      signs certificates, including those of root\n";
+               root.\nAdd --new if the cluster has never run.\n\nAll of these files are secret. \
+               Store a copy away from the members and the archive:\n  ca.key      signs certificates, including those of root\n";
     report += match backup_url {
         Some(_) => "  backup.key  decrypts the backup; nothing can be restored without it\n",
         None => "\nThis cluster has no backup, because --backup-url is not set.\n",

@@ -12,7 +12,7 @@ use tempfile::NamedTempFile;
 use super::bundle::Bundle;
 use super::files::{self, Files, Readers, cannot_write};
 use super::machine::Machine;
-use super::start::{Start, first_state, target_flags};
+use super::start::{Intent, Start, first_state, target_flags};
 use super::{plan, readiness, settings};
 use crate::restore::{Interrupt, write_directory};
 
@@ -27,14 +27,17 @@ const BACKUP: [&str; 2] = ["ETCD_BACKUP_URL", "ETCD_BACKUP_KEY_FILE"];
 /// The arguments of `setup install`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-The files go to /etc/raft-kv/member. A member without data joins its cluster, or founds it at the
-first installation. Data is never overwritten, and a member that serves is never restarted.")]
+The files go to /etc/raft-kv/member. A member without data joins its cluster, and founds it only
+with --new. Data is never overwritten, and a member that serves is never restarted.")]
 pub struct Options {
     /// This machine's file from `setup cluster` or `setup member`
     bundle: PathBuf,
     /// Replace installed certificates and settings of the same cluster
     #[arg(long)]
     force: bool,
+    /// Found the cluster, which has never run; omit this when you reinstall a machine
+    #[arg(long, conflicts_with = "restore")]
+    new: bool,
     /// Restore the backup on this member, which the others can then join
     #[arg(long)]
     restore: bool,
@@ -90,6 +93,16 @@ pub fn check_backup(url: &str, must_be_unused: bool) -> Result<(), String> {
     })
 }
 
+impl Options {
+    fn intent(&self) -> Intent {
+        match (self.new, self.restore) {
+            (true, _) => Intent::Found,
+            (_, true) => Intent::Restore,
+            _ => Intent::Join,
+        }
+    }
+}
+
 impl Installation<'_> {
     fn run(&self) -> Result<String, String> {
         let Installation { options, bundle, machine, .. } = self;
@@ -104,7 +117,7 @@ impl Installation<'_> {
             let path = path.display();
             return Err(format!("{path} differs from the bundle; add --force to replace it"));
         }
-        let start = Start::choose(bundle, &machine.data_dir, is_installed, options.restore)?;
+        let start = Start::choose(bundle, &machine.data_dir, is_installed, options.intent())?;
         let has_new_settings = !files::has(&machine.folder.join("member.env"), &self.settings);
         let key_path = machine.folder.join("backup.key");
         let has_new_key = bundle.backup_key.as_ref().is_some_and(|key| !files::has(&key_path, key));

@@ -14,6 +14,18 @@ use super::plan::{Member, Plan};
 use super::probe::{self, ProbeError, member_list};
 use crate::cert::MEMBER_CN;
 
+/// The operator's choice for a machine without data.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Intent {
+    /// Join the running cluster.
+    Join,
+    /// Found the cluster unless it runs. Only the operator knows that it has never run: a reinstalled
+    /// machine looks like a new one, and an old bundle lacks the members that were added later.
+    Found,
+    /// Restore the backup.
+    Restore,
+}
+
 /// The source of a member's data.
 pub enum Start {
     /// The data directory, which has data already.
@@ -33,10 +45,10 @@ impl Start {
         bundle: &Bundle,
         data_dir: &Path,
         is_installed: bool,
-        restores: bool,
+        intent: Intent,
     ) -> Result<Start, String> {
         let path = data_dir.display();
-        if restores {
+        if intent == Intent::Restore {
             RestoreTarget::new(target_flags(bundle, data_dir, &bundle.member.entry()))?;
             let is_running = |it: &&Member| {
                 !matches!(probe::connect(bundle, &it.peer_url()), Err(ProbeError::Unreachable(_)))
@@ -62,10 +74,10 @@ impl Start {
                 )),
             };
         }
-        Start::without_data(bundle, data_dir, is_installed)
+        Start::without_data(bundle, data_dir, intent == Intent::Found && !is_installed)
     }
 
-    fn without_data(bundle: &Bundle, data_dir: &Path, is_installed: bool) -> Result<Start, String> {
+    fn without_data(bundle: &Bundle, data_dir: &Path, may_found: bool) -> Result<Start, String> {
         let mut faults = String::new();
         for peer in bundle.peers() {
             match member_list(bundle, peer) {
@@ -76,14 +88,15 @@ impl Start {
                 Err(error) => faults += &format!("\n  {}: {error}", peer.client_url()),
             }
         }
-        if bundle.plan.is_as_founded() && !is_installed && !has_survivor(bundle)? {
+        if may_found && bundle.plan.is_as_founded() && !has_survivor(bundle)? {
             let flags = target_flags(bundle, data_dir, &bundle.plan.founders);
             return Ok(Start::Found(Box::new(RestoreTarget::new(flags)?)));
         }
         Err(format!(
-            "{} has no data, and there is no cluster to join; start a majority of the members. If \
-             that is lost, see docs/recovery.md, or add --restore. If the cluster has never run, \
-             repeat `raft-kv setup cluster` with another --dir{faults}",
+            "{} has no data, and there is no cluster to join; start a majority of the members, \
+             and use the latest bundle. If that majority is lost, see docs/recovery.md, or add \
+             --restore. Only if the cluster has never run, add --new; if that fails too, repeat \
+             `raft-kv setup cluster` with another --dir{faults}",
             data_dir.display()
         ))
     }

@@ -91,18 +91,18 @@ fn installed_cluster_authenticates_from_its_start_grows_and_is_restored() {
     let backup = format!("--backup-url=file://{}", site.path("mount/archive").display());
     let m1 = member("m1");
     site.setup(&format!("cluster {m1} {} {backup}", member("m2")), true, "backup.key");
-    site.install("m1", "", false, "could not write its backup");
+    site.install("m1", "--new", false, "could not write its backup");
     assert!(!site.path("m1").exists());
     fs::copy(site.path("raft-kv-cluster/m1.bundle"), site.path("first.bundle")).unwrap();
     fs::create_dir(site.path("mount")).unwrap();
-    site.install("m1", "", true, "founds");
-    site.install("m2", "", true, "founds");
+    site.install("m1", "--new", true, "founds");
+    site.install("m2", "--new", true, "founds");
     let founders = [site.start("m1"), site.start("m2")];
     site.wait_for("m1");
     site.wait_for("m2");
     assert_prints(&site.client("m1/etc/raft-kv/member", "get a"), false, &["permission denied"]);
     site.setup(&format!("cluster {m1} {} --dir other", member("m9")), true, "m9.bundle");
-    site.setup("install other/m9.bundle --root m9", false, "belongs to another cluster");
+    site.setup("install other/m9.bundle --root m9 --new", false, "belongs to another cluster");
 
     site.setup("app shop", true, "app-shop/client.crt");
     site.setup("app shop", true, "is up to date");
@@ -132,9 +132,9 @@ fn installed_cluster_authenticates_from_its_start_grows_and_is_restored() {
     drop(founders);
     site.install("m1", "--force --restore", false, "not empty");
     fs::remove_dir_all(site.path("m1/var")).unwrap();
-    site.install("m1", "--force", false, "no cluster to join");
-    site.setup("install raft-kv-cluster/m1.bundle --root new", false, "no cluster to join");
-    site.setup("install first.bundle --root new", false, "already holds a backup");
+    site.install("m1", "--force --new", false, "no cluster to join");
+    site.setup("install raft-kv-cluster/m1.bundle --root new --new", false, "no cluster to join");
+    site.setup("install first.bundle --root new --new", false, "already holds a backup");
     site.install("m1", "--force --restore", true, "authentication is on");
     let _restored = site.start("m1");
     site.wait_for("m1");
@@ -146,14 +146,25 @@ fn installed_cluster_authenticates_from_its_start_grows_and_is_restored() {
 fn reinstalled_founder_is_refused_beside_a_survivor_without_quorum() {
     let site = Site::new();
     site.setup(&format!("cluster {} {}", member("m1"), member("m2")), true, "m1.bundle");
-    site.install("m1", "", true, "founds");
-    site.install("m2", "", true, "founds");
+    site.install("m1", "--new", true, "founds");
+    site.install("m2", "--new", true, "founds");
     let (_survivor, lost) = (site.start("m1"), site.start("m2"));
     site.wait_for("m1");
     site.wait_for("m2");
     drop(lost);
-    site.setup("install raft-kv-cluster/m2.bundle --root new", false, "no cluster to join");
+    site.setup("install raft-kv-cluster/m2.bundle --root new --new", false, "no cluster to join");
     assert!(!site.path("new").exists());
+}
+
+#[test]
+fn first_bundle_of_a_grown_cluster_founds_nothing_on_a_reinstalled_machine() {
+    let site = Site::new();
+    site.setup(&format!("cluster {}", member("m1")), true, "m1.bundle");
+    fs::copy(site.path("raft-kv-cluster/m1.bundle"), site.path("first.bundle")).unwrap();
+    site.setup(&format!("member {}", member("m2")), true, "m2.bundle");
+    site.setup("install first.bundle --root m1", false, "no cluster to join");
+    site.install("m1", "--new", false, "no cluster to join");
+    assert!(!site.path("m1").exists());
 }
 
 #[tokio::test]
@@ -161,7 +172,7 @@ async fn reinstalled_majority_serves_nothing_while_a_founder_may_have_data() {
     let (site, names, admin) = (Site::new(), ["m1", "m2", "m3"], "raft-kv-cluster/admin");
     site.setup(&format!("cluster {}", names.map(member).join(" ")), true, "m1.bundle");
     for name in names {
-        site.install(name, "", true, "founds");
+        site.install(name, "--new", true, "founds");
     }
     let founders = names.map(|name| site.start(name));
     for name in names {
@@ -178,7 +189,7 @@ async fn reinstalled_majority_serves_nothing_while_a_founder_may_have_data() {
 
     for name in ["m1", "m2"] {
         fs::remove_dir_all(site.path(name)).unwrap();
-        site.install(name, "", true, "founds");
+        site.install(name, "--new", true, "founds");
     }
     let log = fs::File::create(site.path("log")).unwrap();
     let _wiped =
@@ -202,8 +213,8 @@ fn repeated_steps_change_nothing_and_renewed_bundles_need_force() {
     fs::write(site.path("raft-kv-cluster/m1.bundle"), converted).unwrap();
     site.setup(&cluster, true, "is up to date");
     site.setup("renew", true, "is up to date");
-    site.install("m1", "", true, "founds");
-    site.install("m1", "", true, "keeps its data");
+    site.install("m1", "--new", true, "founds");
+    site.install("m1", "--new", true, "keeps its data");
 
     let first_key = site.read(key);
     site.setup("renew --force", true, "m1.bundle");
@@ -221,7 +232,7 @@ fn edited_files_that_would_lose_a_key_or_tls_are_refused() {
     let (site, key) = (Site::new(), "m1/etc/raft-kv/member/backup.key");
     let backup = format!("--backup-url=file://{}", site.path("archive").display());
     site.setup(&format!("cluster {} {backup}", member("m1")), true, "m1.bundle");
-    site.install("m1", "", true, "founds");
+    site.install("m1", "--new", true, "founds");
     let rotated = format!("{}{}", archive::Keys::generate().unwrap().1, site.read(key));
     fs::write(site.path(key), &rotated).unwrap();
     site.install("m1", "--force", false, "a key that the bundle lacks");
@@ -278,7 +289,7 @@ fn wrong_arguments_and_bundles_are_refused_without_changes() {
     site.setup("install edited --root m1", false, "corrupt");
     assert!(!site.path("m1").exists());
 
-    site.install("m1", "", true, "founds");
+    site.install("m1", "--new", true, "founds");
     site.setup(&format!("cluster {m1} --dir other"), true, "m1.bundle");
     site.setup("install other/m1.bundle --root m1 --force", false, "belongs to another cluster");
     fs::remove_dir_all(site.path("m1/etc")).unwrap();
