@@ -34,13 +34,14 @@ impl Findings {
         findings.check_cluster(survey);
         for member in &survey.members {
             findings.check_health(survey, member);
+            findings.check_release(member);
             findings.check_space(member);
             findings.check_backup(survey, member);
             findings.check_following(member);
             findings.check_certificates(member);
         }
         findings.compare_settings(survey);
-        findings.note_releases(survey);
+        findings.note_level(survey);
         findings
     }
 
@@ -103,6 +104,18 @@ impl Findings {
             };
             let cause = format!("it could not be checked: {}", member.part.error);
             self.add("unchecked", at, &cause, remedy);
+        }
+    }
+
+    fn check_release(&mut self, member: &Member) {
+        if member.part.is_older && member.part.overview.is_some() {
+            let following = if member.part.following.is_none() { ", following" } else { "" };
+            let cause = format!(
+                "it runs an older release, so these could not be checked: a slow or nearly full \
+                 disk, lost values, settings{following}"
+            );
+            let remedy = "Upgrade it; until then, watch its log and its disk";
+            self.add("unchecked", Some(member), &cause, remedy);
         }
     }
 
@@ -229,17 +242,7 @@ impl Findings {
         }
     }
 
-    fn note_releases(&mut self, survey: &Survey) {
-        for Member { peer, part } in &survey.members {
-            if part.is_older && part.overview.is_some() {
-                let following = if part.following.is_none() { ", following" } else { "" };
-                self.notes.push(format!(
-                    "{} runs an older release. Not checked there: settings, free disk space, \
-                     impairments such as lost values{following}",
-                    peer.name
-                ));
-            }
-        }
+    fn note_level(&mut self, survey: &Survey) {
         let supported = survey.members.iter().map(|it| it.part.supported_level).min();
         if let Some(level) = supported.filter(|it| *it > survey.feature_level) {
             self.notes.push(format!(

@@ -43,6 +43,12 @@ fn broken_link_missing_part_and_fence_are_problems() {
 }
 
 #[test]
+fn member_of_an_older_release_is_not_reported_as_healthy() {
+    let screen = assert_finds(&["unchecked"], |it| it.members[2].part.is_older = true);
+    assert!(screen.contains("Problem: m3: it runs an older release"), "{screen}");
+}
+
+#[test]
 fn nearly_full_quota_is_named_with_its_own_remedy() {
     let screen = assert_finds(&["quota"], |it| {
         let space = it.members[1].part.space.get_or_insert_default();

@@ -165,13 +165,18 @@ mod upgrade {
             cluster.members.iter_mut().for_each(Member::start);
             cluster.wait_until_serving().await;
             for member in &cluster.members[..2] {
-                reports(member, "", &[OK, r#""featureLevel":15"#, "m1 runs an older release"])
+                reports(member, "", &[r#""featureLevel":15"#, "it runs an older release, so"])
                     .await;
+                until("only m1 has a problem", async || problems(member).await == 1).await;
             }
             cluster.members[2].kill();
             for member in &cluster.members[..2] {
-                assert_eq!(status(member, "").await["ok"], false);
+                assert!(problems(member).await > 1);
             }
         });
+    }
+
+    async fn problems(member: &Member) -> usize {
+        status(member, "").await["problems"].as_array().unwrap().len()
     }
 }
