@@ -7,11 +7,10 @@
 //! | `RAFT_KV_BINARY` | the release build |
 //! | `RAFT_KV_SMALL_DISK` | an empty, mounted file system of a few hundred MiB |
 
+mod full_disk;
 mod mixes;
 mod teams;
 
-use std::fs::File;
-use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -22,9 +21,9 @@ use proto::etcdserverpb as pb;
 use tonic::Code;
 
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
-use crate::support::kv::{Connection, answers, status};
+use crate::support::kv::{Connection, status};
 use crate::support::store::{
-    Watch, alarms, all_keys, delete_all, delete_and_compact, fill, grant, load, op, put, put_noise,
+    Watch, alarms, all_keys, delete_all, delete_and_compact, fill, grant, load, op, put_noise,
     until,
 };
 use crate::support::{http2, print_note, run_alone};
@@ -190,54 +189,6 @@ fn memory_and_disk_of_an_emptied_store_are_small() {
             peak / 1_000_000
         ));
         assert!(peak < 25_000_000);
-    });
-}
-
-/// Takes all free space of a file system.
-fn fill_up(path: &Path) {
-    let mut file = File::options().create(true).append(true).open(path).unwrap();
-    for piece in [MIB, 4096] {
-        while file.write_all(&vec![0xa5; piece]).and_then(|()| file.sync_data()).is_ok() {}
-    }
-}
-
-#[test]
-#[ignore = "needs a release build and a small file system"]
-fn full_disk_serves_reads_and_deletes_and_resumes() {
-    run_alone(async {
-        let disk = path_from("RAFT_KV_SMALL_DISK");
-        let data_dir = format!("--data-dir={}", disk.join("data").display());
-        let mut cluster = start(&[&data_dir, "--quota-backend-bytes=-1"]).await;
-        let member = &mut cluster.members[0];
-        let keys = fill(&member.endpoint(), 64 << 10, 8).await;
-        let connection = restart(member).await;
-        delete_and_compact(&connection, "key", &format!("key{:07}", keys * 2 / 3)).await;
-        let cleared =
-            until("puts resume", async || put(&connection, "small", 1).await.is_ok()).await;
-
-        fill_up(&disk.join("other"));
-        until("the alarm is raised", async || {
-            !alarms(&connection).await.is_empty() || {
-                fill_up(&disk.join("other"));
-                false
-            }
-        })
-        .await;
-        fill_up(&disk.join("other"));
-        assert!(member.is_running() && answers(&member.endpoint()).await);
-        let connection = restart(member).await;
-        delete_and_compact(&connection, "small", "").await;
-        std::fs::remove_file(disk.join("other")).unwrap();
-        let resumed =
-            until("puts resume", async || put(&connection, "small", 1).await.is_ok()).await;
-        print_note(format!(
-            "{} MiB fit; puts resume {cleared:.1?} after deletes, and {resumed:.1?} after another \
-             program frees space",
-            keys / 16
-        ));
-        let last =
-            pb::RangeRequest { key: format!("key{:07}", keys - 9).into(), ..Default::default() };
-        assert_eq!(connection.range(last).await.unwrap().count, 1);
     });
 }
 

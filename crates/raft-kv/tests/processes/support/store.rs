@@ -30,14 +30,24 @@ pub async fn put_noise(connection: &Connection, key: &str, bytes: usize) -> Resu
 
 /// Puts the keys `key0000000`, `key0000001` and so on until NOSPACE. Returns their number.
 pub async fn fill(endpoint: &str, value_bytes: usize, clients: usize) -> usize {
+    fill_with(endpoint, clients, move |_| noise(value_bytes)).await
+}
+
+/// Does the same with the `value` of each key's number.
+pub async fn fill_with(
+    endpoint: &str,
+    clients: usize,
+    value: impl Fn(usize) -> Vec<u8> + Copy + Send + 'static,
+) -> usize {
     let (connection, next) =
         (Connection::new(endpoint, START_LIMIT), Arc::new(AtomicUsize::new(0)));
     let client = |_| {
         let (connection, next) = (connection.clone(), Arc::clone(&next));
         tokio::spawn(async move {
             loop {
-                let key = format!("key{:07}", next.fetch_add(1, Ordering::Relaxed));
-                if let Err(status) = put_noise(&connection, &key, value_bytes).await {
+                let number = next.fetch_add(1, Ordering::Relaxed);
+                let put = put_request(&format!("key{number:07}"), value(number));
+                if let Err(status) = connection.put(put).await {
                     return status;
                 }
             }
