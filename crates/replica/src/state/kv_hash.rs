@@ -30,14 +30,12 @@ pub struct KvHash {
     hash: u32,
     /// The bytes before a value; kept for their memory.
     head: Vec<u8>,
-    /// The length of the last value that was not read, and its [`shift`].
-    shift: (u32, u32),
 }
 
 impl Default for KvHash {
     fn default() -> KvHash {
         // The name of the records' bucket.
-        KvHash { hash: crc32c(b"key"), head: Vec::new(), shift: (0, ONE) }
+        KvHash { hash: crc32c(b"key"), head: Vec::new() }
     }
 }
 
@@ -87,12 +85,7 @@ impl KvHash {
         self.hash = crc32c_append(self.hash, head);
         self.hash = match value {
             Value::Read(bytes) => crc32c_append(self.hash, bytes),
-            Value::Unread(value) => {
-                if self.shift.0 != value.stub.len {
-                    self.shift = (value.stub.len, shift(value.stub.len));
-                }
-                multiply(self.hash, self.shift.1) ^ value.stub.crc
-            }
+            Value::Unread(value) => multiply(self.hash, shift(value.stub.len)) ^ value.stub.crc,
         };
         if lease != 0 {
             head.clear();
@@ -110,15 +103,23 @@ impl KvHash {
 /// Returns the factor by which `len` further bytes multiply a CRC. The function of the crate
 /// `crc32c` builds its matrices at each call, which takes longer than reading the value.
 fn shift(len: u32) -> u32 {
-    const POWERS: [u32; 32] = {
-        let (mut powers, mut bit) = ([ONE >> 8; 32], 1);
-        while bit < 32 {
-            powers[bit] = multiply(powers[bit - 1], powers[bit - 1]);
-            bit += 1;
+    /// The factor for each value of each byte of the length.
+    static FACTORS: [[u32; 256]; 4] = {
+        let (mut factors, mut step, mut at) = ([[ONE; 256]; 4], ONE >> 8, 0);
+        while at < 4 * 256 {
+            let (place, byte) = (at / 256, at % 256);
+            let next = multiply(factors[place][byte], step);
+            if byte < 255 {
+                factors[place][byte + 1] = next;
+            } else {
+                step = next;
+            }
+            at += 1;
         }
-        powers
+        factors
     };
-    (0..32).filter(|bit| len >> bit & 1 == 1).map(|bit| POWERS[bit]).fold(ONE, multiply)
+    let bytes = FACTORS.iter().zip(len.to_le_bytes()).filter(|(_, byte)| *byte > 0);
+    bytes.map(|(factors, byte)| factors[usize::from(byte)]).reduce(multiply).unwrap_or(ONE)
 }
 
 /// Multiplies two polynomials modulo that of CRC-32C.
@@ -144,7 +145,7 @@ mod tests {
 
     #[test]
     fn checksum_of_a_value_extends_a_hash_as_its_bytes_do() {
-        for len in [1, 512, 4096, 1_234_567] {
+        for len in [1, 255, 512, 4096, 1_234_567, 1 << 24] {
             let value: Vec<u8> = (0..len).map(|n| (n % 251) as u8).collect();
             assert_eq!(multiply(77, shift(len)) ^ crc32c(&value), crc32c_append(77, &value));
         }
