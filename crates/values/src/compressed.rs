@@ -27,7 +27,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use zstd::zstd_safe::DCtx;
+use zstd::zstd_safe::{DCtx, DDict};
 
 /// The place of the two copies of a file's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,7 +138,9 @@ fn decompress(frame: &[u8], dictionary: &[u8], to: &mut [u8]) -> bool {
     thread_local! {
         static CONTEXT: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
     }
-    CONTEXT.with_borrow_mut(|it| it.decompress_using_dict(to, frame, dictionary)) == Ok(to.len())
+    // With a `DDict`, Zstandard prefetches from a dictionary that it did not use for the last frame.
+    let Some(dictionary) = DDict::try_create_by_reference(dictionary) else { return false };
+    CONTEXT.with_borrow_mut(|it| it.decompress_using_ddict(to, frame, &dictionary)) == Ok(to.len())
 }
 
 fn corrupt(why: &str) -> io::Error {
