@@ -2,6 +2,7 @@
 
 use crate::checkpoint::files::manifest;
 use raft::Index;
+use wal::Disk;
 use wire::checkpoint::Manifest;
 
 pub(super) const DATA_SUFFIX: &str = ".data";
@@ -30,6 +31,16 @@ pub fn is_checkpoint_file(name: &str) -> bool {
 pub(super) fn lacks_checkpoint_from(index: Index, names: &[String]) -> bool {
     let oldest = manifest::name(index);
     !names.iter().any(|name| is_marker(name) || manifest::is_name(name) && *name >= oldest)
+}
+
+/// Returns whether a majority has contradicted the state in this directory.
+pub(crate) fn is_outvoted<D: Disk>(disk: &D) -> bool {
+    disk.open(OUTVOTED).is_ok()
+}
+
+/// Returns whether the member has removed its checkpoints to make space for a peer's.
+pub(crate) fn is_obsolete<D: Disk>(disk: &D) -> bool {
+    disk.open(OBSOLETE).is_ok()
 }
 
 fn is_marker(name: &str) -> bool {

@@ -3,7 +3,7 @@
 
 use crate::checkpoint::files::incoming::CHUNK_BYTES_MAX;
 use crate::checkpoint::files::manifest;
-use crate::checkpoint::files::names::{ARRIVING, OBSOLETE, OUTVOTED, SET_ASIDE, data_name};
+use crate::checkpoint::files::names::{ARRIVING, SET_ASIDE, data_name};
 use crate::checkpoint::files::reading::check_file;
 use crate::checkpoint::files::salvage::Salvage;
 use crate::checkpoint::files::twins::{self, CHECKED_BYTES, FILE_BYTES_MAX};
@@ -18,16 +18,6 @@ use wal::{
 };
 use wire::checkpoint::{DataFile, Manifest};
 use wire::peer::{Chunk, ChunkRequest, PieceRequest};
-
-/// Returns whether a majority has contradicted the state in this directory.
-pub(crate) fn is_outvoted<D: Disk>(disk: &D) -> bool {
-    disk.open(OUTVOTED).is_ok()
-}
-
-/// Returns whether the member has removed its checkpoints to make space for a peer's.
-pub(crate) fn is_obsolete<D: Disk>(disk: &D) -> bool {
-    disk.open(OBSOLETE).is_ok()
-}
 
 /// Returns the indexes of a directory's manifests, including corrupt ones and those set aside.
 pub(crate) fn manifest_indexes<D: Disk>(disk: &D) -> io::Result<Vec<u64>> {

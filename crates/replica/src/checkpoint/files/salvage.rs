@@ -5,7 +5,7 @@
 
 use crate::checkpoint::files::loader::load;
 use crate::checkpoint::files::manifest;
-use crate::checkpoint::files::pieces::is_outvoted;
+use crate::checkpoint::files::names::is_outvoted;
 use crate::checkpoint::files::reading::readable_manifests;
 use crate::checkpoint::files::value_files::{ValueFiles, read_blocks};
 use crate::disk::storage::{entry_id, from_wal};

@@ -1,6 +1,7 @@
 //! Finds the pieces that a directory lacks, and fetches them.
 
-use crate::checkpoint::files::pieces::{Candidate, DataFileFetcher, is_outvoted};
+use crate::checkpoint::files::names::is_outvoted;
+use crate::checkpoint::files::pieces::{Candidate, DataFileFetcher};
 use crate::disk::pieces::committed_mark::CommittedMark;
 use crate::disk::pieces::serve::serve_pieces;
 use crate::disk::pieces::source::{Report, Source};

@@ -13,7 +13,8 @@ pub(crate) mod source;
 pub use combine::{combine, readable_after};
 pub use serve::{serve_pieces, serve_values, supplied_values, voter_status};
 
-use crate::checkpoint::files::pieces::{Candidate, is_obsolete, is_outvoted};
+use crate::checkpoint::files::names::{is_obsolete, is_outvoted};
+use crate::checkpoint::files::pieces::Candidate;
 use crate::disk::pieces::committed_mark::CommittedMark;
 use crate::disk::pieces::fetch::{Fetched, fetch_pieces, of_files};
 use crate::disk::pieces::source::{Report, Source};

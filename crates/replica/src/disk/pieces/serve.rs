@@ -1,6 +1,7 @@
 //! Reads the intact pieces of a directory for another member.
 
-use crate::checkpoint::files::pieces::{is_outvoted, manifest_indexes, read_intact_chunk};
+use crate::checkpoint::files::names::is_outvoted;
+use crate::checkpoint::files::pieces::{manifest_indexes, read_intact_chunk};
 use crate::lineage;
 use crate::read_state::ReadState;
 use store::{PeerValues, View};
