@@ -46,7 +46,7 @@ pub async fn fill_with(
         tokio::spawn(async move {
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed);
-                let put = put_request(&format!("key{number:07}"), value(number));
+                let put = put_request(format!("key{number:07}"), value(number));
                 if let Err(status) = connection.put(put).await {
                     return status;
                 }
