@@ -62,8 +62,8 @@ pub fn load(
     let imported = loader.import.finish(loader.revision, compacted.unwrap_or(-1));
     let Imported { mut store, missing_leases } = imported.map_err(Error::corrupt)?;
     store.set_bump_revision(loader.bump_revision);
-    // A level in a file of etcd is that of an earlier cluster, from whose snapshot etcd was
-    // restored.
+    // In a file of etcd, both are those of an earlier cluster, from whose snapshot it was restored.
+    let generation = if is_of_etcd { 0 } else { generation };
     let level = level.filter(|_| !is_of_etcd).unwrap_or(FeatureLevel::FIRST);
     Ok(Contents { store, auth, generation, level, missing_leases })
 }

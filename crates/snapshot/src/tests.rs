@@ -167,12 +167,15 @@ fn feature_level_is_restored_as_far_as_this_release_supports_it() {
 }
 
 #[test]
-fn feature_level_is_ignored_once_etcd_has_restored_the_file() {
-    let level_with = |members: Records<'_>| {
-        let meta: Records<'_> = &[(schema::FEATURE_LEVEL, &[0, 0, 0, 19])];
+fn feature_level_and_generation_are_ignored_once_etcd_has_restored_the_file() {
+    let loaded_with = |members: Records<'_>| {
+        let generation = 7_i64.to_be_bytes();
+        let meta: Records<'_> =
+            &[(schema::FEATURE_LEVEL, &[0, 0, 0, 19]), (schema::GENERATION, &generation)];
         let file = database_of(&[(b"key", &[]), (b"members", members), (b"meta", meta)]);
-        read(&file, HashCheck::Skipped).unwrap().level
+        let Contents { level, generation, .. } = read(&file, HashCheck::Skipped).unwrap();
+        (level, generation)
     };
-    assert_eq!(level_with(&[]), FeatureLevel(19));
-    assert_eq!(level_with(&[(b"8e9e05c52164694d", b"{}")]), FeatureLevel::FIRST);
+    assert_eq!(loaded_with(&[]), (FeatureLevel(19), 7));
+    assert_eq!(loaded_with(&[(b"8e9e05c52164694d", b"{}")]), (FeatureLevel::FIRST, 0));
 }
