@@ -2,7 +2,8 @@
 
 use crate::directory_state::{CHANGED, DirectoryState};
 use replica::{
-    CorruptValues, Diagnosis, LostEntries, combine, corrupt_values, diagnose, diagnose_by_checksums,
+    CorruptValues, Diagnosis, LostEntries, corrupt_values, diagnose, diagnose_by_checksums,
+    repair_like_a_start,
 };
 use server::DataDir;
 use server::cluster::Cluster;
@@ -127,7 +128,7 @@ pub fn with_values(
 /// there are none.
 fn after_local_repair(dir: &Path) -> Option<Diagnosis> {
     let (overlay, mut is_changed) = (OverlayDisk::new(FileDisk::open_read_only(dir).ok()?), false);
-    combine(&overlay, &[], &mut |_| is_changed = true).ok()?;
+    repair_like_a_start(&overlay, &[], &mut |_| is_changed = true).ok()?;
     is_changed.then(|| diagnose_by_checksums(&overlay).ok())?
 }
 

@@ -2,10 +2,11 @@
 //! up-to-date one.
 
 use replica::{CorruptValues, corrupt_values};
-use replica::{Diagnosis, StorageError, combine, diagnose, readable_after};
+use replica::{Diagnosis, StorageError, combine, diagnose, readable_after, repair_like_a_start};
 use server::PeerAddresses;
 use server::cluster::{Cluster, label};
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use wal::{FileDisk, Lockable as _, LockedDisk, OverlayDisk, Wal, WalError};
@@ -44,11 +45,13 @@ struct Survivor<'a> {
     diagnosis: Diagnosis,
     /// Whether the directory is corrupt and the others can complete it.
     is_completed: bool,
+    /// Whether its member would start with all that it has acknowledged, if the other members run.
+    can_start: bool,
     /// Whether its member was excluded as stale, or for having another history.
     is_excluded: bool,
     /// The data files with corrupt values, which a start does not read.
     values: Vec<CorruptValues>,
-    /// The key and the revision of each value that is intact in no directory, as a message names
+    /// The key and the revision of each value that was found in no directory, as a message names
     /// them.
     lost_values: Vec<String>,
 }
@@ -74,8 +77,11 @@ fn recover(options: &Options) -> Result<(), String> {
     check_same_cluster(&survivors)?;
     for nth in 0..survivors.len() {
         let others = disks_except(&survivors, survivors[nth].path);
+        let peers = disks_of_peers(&survivors, &survivors[nth]);
         let survivor = &mut survivors[nth];
-        survivor.predict(&others).map_err(|why| format!("{}: {why}", survivor.path.display()))?;
+        survivor
+            .predict(&others, &peers)
+            .map_err(|why| format!("{}: {why}", survivor.path.display()))?;
     }
     // The order of positions is Raft's: the log that is most up to date has all that the others have committed.
     // Of two that reach as far, the log of a member that was outvoted may hold an entry that has changed.
@@ -104,11 +110,11 @@ fn recover(options: &Options) -> Result<(), String> {
         );
         return Ok(());
     }
-    if let Some(why) = discarded.filter(|_| !options.discard_readable_data) {
+    if let Some(why) = discarded.as_ref().filter(|_| !options.discard_readable_data) {
         return Err(format!("{why} Nothing was changed."));
     }
-    let revision = force(best, &survivors, options.discard_readable_data, print)
-        .map_err(|error| error.to_string())?;
+    let revision =
+        force(best, &survivors, discarded.is_some(), print).map_err(|error| error.to_string())?;
     if !best.lost_values.is_empty() {
         print(format!(
             "These values are lost: {}. `raft-kv doctor` lists all.",
@@ -178,6 +184,13 @@ fn disks_except(survivors: &[Survivor<'_>], path: &Path) -> Vec<FileDisk> {
     others.map(|other| other.locked.disk().clone()).collect()
 }
 
+/// Returns one directory of each other member. Only those can run beside `own`.
+fn disks_of_peers(survivors: &[Survivor<'_>], own: &Survivor<'_>) -> Vec<FileDisk> {
+    let mut seen = BTreeSet::from([raft::NodeId::from(own.cluster.own)]);
+    let peers = survivors.iter().filter(|other| seen.insert(other.cluster.own.into()));
+    peers.map(|peer| peer.locked.disk().clone()).collect()
+}
+
 /// Describes the readable data that a new cluster from `best` would lack, if there is any.
 fn readable_data_lost(
     best: &Survivor<'_>,
@@ -203,7 +216,7 @@ fn readable_data_lost(
 fn values_lost(best: &Survivor<'_>) -> Option<String> {
     (!best.lost_values.is_empty()).then(|| {
         format!(
-            "{} of its values are corrupt, and intact in none of these directories: {}. Pass the \
+            "{} of its values are corrupt, and were found in none of these directories: {}. Pass the \
              directories of more members, or copies of them. To accept the loss, add \
              --discard-readable-data. If a write since the last checkpoint needs such a value, that \
              write and all later ones are lost too.",
@@ -239,6 +252,7 @@ impl Survivor<'_> {
             path,
             locked,
             cluster,
+            can_start: diagnosis.is_whole(),
             diagnosis,
             is_completed,
             is_excluded,
@@ -247,14 +261,21 @@ impl Survivor<'_> {
         })
     }
 
-    /// Diagnoses the directory as it would be with the pieces of the `others`. Changes no file.
-    fn predict(&mut self, others: &[FileDisk]) -> Result<(), StorageError> {
+    /// Diagnoses the directory as it would be with the pieces of the `others`, and after a start
+    /// beside the `peers`. Changes no file.
+    fn predict(&mut self, others: &[FileDisk], peers: &[FileDisk]) -> Result<(), StorageError> {
         if !self.diagnosis.needs_others && self.values.is_empty() {
             return Ok(());
         }
+        let overlays =
+            |disks: &[FileDisk]| Vec::from_iter(disks.iter().cloned().map(OverlayDisk::new));
+        if self.diagnosis.needs_others {
+            let started = OverlayDisk::new(self.locked.disk().clone());
+            repair_like_a_start(&started, &overlays(peers), &mut drop)?;
+            self.can_start = diagnose(&started)?.is_whole();
+        }
         let overlay = OverlayDisk::new(self.locked.disk().clone());
-        let others = Vec::from_iter(others.iter().cloned().map(OverlayDisk::new));
-        combine(&overlay, &others, &mut drop)?;
+        combine(&overlay, &overlays(others), &self.cluster.first, &mut drop)?;
         let left = corrupt_values(&overlay, &mut |_, _| {}).unwrap_or_default();
         self.lost_values = left
             .iter()
@@ -326,9 +347,21 @@ fn what_may_be_lost(best: &Survivor<'_>, survivors: &[Survivor<'_>]) -> String {
         voters.clone().filter(|id| !is_whole(*id)).map(|id| label(members, id)).collect();
     if 2 * missing.len() < voters.clone().count() {
         let loss = if best.lost_values.is_empty() { ", and no data is lost" } else { "" };
+        let can_start = |id: &raft::NodeId| {
+            survivors
+                .iter()
+                .any(|it| it.can_start && !it.is_excluded && *id == it.cluster.own.into())
+        };
+        let has_copies = disks_of_peers(survivors, best).len() + 1 < survivors.len();
+        let is_enough = 2 * voters.clone().filter(can_start).count() > voters.count()
+            && (best.values.is_empty() || !has_copies);
+        let advice = if is_enough {
+            "so start them normally. No new cluster is needed"
+        } else {
+            "but a normal start may not restore their corrupt parts. --new-cluster does"
+        };
         return format!(
-            "These directories hold a majority of the voters in its member list, so start them \
-             normally. No new cluster is needed{loss}."
+            "These directories hold a majority of the voters in its member list, {advice}{loss}."
         );
     }
     if voters.count() == 1 && best.diagnosis.needs_others {

@@ -113,10 +113,31 @@ fn cut_log_supplies_a_value_that_was_written_after_the_older_checkpoint() {
     assert!(cluster.get(member, "new").unwrap().value.read(Purpose::Get).unwrap() == value);
 }
 
+/// Has NOSPACE refuse a put that is already in the log, and clears the alarm.
+fn refuse_a_logged_put(cluster: &mut Cluster) {
+    let restart_with = |cluster: &mut Cluster, quota_bytes| {
+        cluster.space.quota_bytes = quota_bytes;
+        let members = cluster.alive();
+        members.iter().for_each(|member| cluster.crash(*member, || true));
+        members.iter().for_each(|member| cluster.start(*member));
+        cluster.connect_all();
+        let leader = cluster.elect();
+        cluster.tick(20);
+        leader
+    };
+    let leader = restart_with(cluster, Some(100_000));
+    cluster.put(leader, "large", &"v".repeat(200_000));
+    cluster.put(cluster.follower(), "refused", "v");
+    cluster.settle();
+    assert!(cluster.get(leader, "refused").is_none());
+    restart_with(cluster, None);
+}
+
 #[test]
 fn recovery_takes_a_value_from_another_log_unless_its_entry_was_replaced() {
     for is_replaced in [false, true] {
         let (mut cluster, _) = cluster_with(3, b"");
+        refuse_a_logged_put(&mut cluster);
         let put_at_leader = |cluster: &mut Cluster, byte| {
             let (key, leader) = ("key".into(), cluster.elect());
             let put = pb::PutRequest { key, value: value(byte), ..Default::default() };
@@ -140,6 +161,7 @@ fn recovery_takes_a_value_from_another_log_unless_its_entry_was_replaced() {
             cluster.tick(10);
         }
         let ahead = cluster.elect();
+        let founders = cluster.config(ahead).members;
         let [ahead, behind] = [ahead, behind].map(|member| cluster.slots[&member].disk.copy());
         // Its own log and files lose the value.
         for (name, mut bytes) in ahead.files() {
@@ -148,12 +170,14 @@ fn recovery_takes_a_value_from_another_log_unless_its_entry_was_replaced() {
                 ahead.put(&name, bytes);
             }
         }
-        let lost_with = |others: &[wal::MemoryDisk]| {
-            replica::combine(&ahead, others, &mut drop).unwrap();
+        let lost_with = |others: &[wal::MemoryDisk], founders: &[replica::Member]| {
+            replica::combine(&ahead, others, founders, &mut drop).unwrap();
             let corrupt = replica::corrupt_values(&ahead, &mut |_, _| {}).unwrap();
             corrupt.iter().map(|file| file.versions.len()).sum::<usize>()
         };
-        assert_eq!(lost_with(&[]), 1);
-        assert_eq!(lost_with(&[behind]), usize::from(is_replaced));
+        assert_eq!(lost_with(&[], &founders), 1);
+        // Without the founders, the alarm is ignored, and the refused put takes the value's address.
+        assert_eq!(lost_with(std::slice::from_ref(&behind), &[]), 1);
+        assert_eq!(lost_with(&[behind], &founders), usize::from(is_replaced));
     }
 }

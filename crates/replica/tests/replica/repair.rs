@@ -193,7 +193,7 @@ fn checkpoint_that_was_set_aside_can_still_be_completed() {
     let (completed, other) = (disk.copy(), MemoryDisk::default());
     data.into_iter().for_each(|(name, bytes)| other.put(&name, bytes));
     assert!(replica::diagnose(&completed).unwrap().has < whole);
-    replica::combine(&completed, &[other], &mut drop).unwrap();
+    replica::combine(&completed, &[other], &[], &mut drop).unwrap();
     assert_eq!(replica::diagnose(&completed).unwrap().has, whole);
     comes_back_whole(cluster, victim, "without data files");
     assert!(!disk.names().unwrap().iter().any(|name| name.ends_with(".damaged")));

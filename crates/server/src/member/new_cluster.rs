@@ -13,6 +13,7 @@ use crate::net::addresses::PeerAddresses;
 use crate::node::peers::probes::{Found, Probe, probe_all};
 use raft::Term;
 use replica::{Report, diagnose};
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::SystemTime;
 use std::{fs, io};
@@ -20,11 +21,15 @@ use store::Revision;
 use tracing::warn;
 use wal::{FileDisk, LockedDisk};
 
+/// Bytes that a copy reads at once, and after a failure.
+const COPIED_BYTES: usize = 1 << 20;
+const SECTOR_BYTES: usize = 4096;
+
 /// Makes the member of this directory the only one of a new cluster, and returns the revision of
-/// its store. A corrupt directory is first copied to its subdirectory `damaged-...`, and then
-/// completed with its own pieces and those of the `others`, which are `None` if the caller has
-/// found it intact. `on_loss` is that of [`replica::force_new_cluster`]. Call [`check_all_stopped`]
-/// first.
+/// its store. The directory is completed with its own pieces and those of the `others`, which are
+/// `None` if the caller has found it intact. `on_loss` is that of [`replica::force_new_cluster`].
+/// With it, or if a start would fail, the files are first copied to the subdirectory `damaged-...`.
+/// Call [`check_all_stopped`] first.
 ///
 /// # Errors
 /// When the directory cannot be used.
@@ -44,11 +49,11 @@ pub fn force_new_cluster(
     };
     let own = cluster.known.get(cluster.own.into()).ok_or_else(was_removed)?;
     let draw = random_u64()?;
-    if is_damaged(data_dir).map_err(at)? {
+    if on_loss.is_some() || is_damaged(data_dir).map_err(at)? {
         keep_copy(data_dir, &data_dir.join(format!("damaged-{draw:x}"))).map_err(at)?;
     }
     if let Some(others) = others {
-        let combined = replica::combine(locked.disk(), others, report);
+        let combined = replica::combine(locked.disk(), others, &cluster.first, report);
         combined.map_err(|error| StartError::Storage { path: data_dir.to_owned(), error })?;
     }
     let log = (cluster.identity(), wal::Options::default());
@@ -189,17 +194,55 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         if entry.file_type()?.is_file() {
-            let copy = to.join(entry.file_name());
-            fs::copy(entry.path(), &copy)?;
-            fs::File::open(copy)?.sync_all()?;
+            let (file, metadata) = (fs::File::open(entry.path())?, entry.metadata()?);
+            let mut copy = fs::File::create(to.join(entry.file_name()))?;
+            copy.set_permissions(metadata.permissions())?;
+            copy_readable(&|buffer, at| file.read_exact_at(buffer, at), metadata.len(), &mut copy)?;
+            copy.sync_all()?;
         }
     }
     fs::File::open(to)?.sync_all()
 }
 
+/// Copies `len` bytes. A bad sector becomes ones, because zeros would look like a torn write.
+fn copy_readable(
+    read: &dyn Fn(&mut [u8], u64) -> io::Result<()>,
+    len: u64,
+    to: &mut dyn io::Write,
+) -> io::Result<()> {
+    let mut buffer = vec![0; COPIED_BYTES];
+    for start in (0..len).step_by(COPIED_BYTES) {
+        let part = &mut buffer[..(len - start).min(COPIED_BYTES as u64) as usize];
+        if read(part, start).is_err() {
+            for (sector, at) in part.chunks_mut(SECTOR_BYTES).zip((start..).step_by(SECTOR_BYTES)) {
+                match read(sector, at) {
+                    Err(error) if wal::is_damage(&error) => sector.fill(0xff),
+                    result => result?,
+                }
+            }
+        }
+        to.write_all(part)?;
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn copy_replaces_only_the_unreadable_sector() {
+        let read = |buffer: &mut [u8], at: u64| {
+            if (at..at + buffer.len() as u64).contains(&5000) {
+                return Err(rustix::io::Errno::IO.into());
+            }
+            buffer.fill(7);
+            Ok(())
+        };
+        let mut copy = Vec::new();
+        copy_readable(&read, 10_000, &mut copy).unwrap();
+        assert!(copy == [vec![7; 4096], vec![0xff; 4096], vec![7; 1808]].concat());
+    }
 
     #[test]
     fn a_copy_that_fails_leaves_nothing() {

@@ -159,11 +159,35 @@ fn recovery_loses_only_the_value_that_is_corrupt_in_all_directories() {
         assert!(printed.contains("are lost: key \"key0000072\""), "{printed}");
         let chosen = usize::from(printed.contains(&format!("{good} is the most up to date")));
         let member = &mut cluster.members[chosen];
+        let mut names = std::fs::read_dir(member.files_dir()).unwrap();
+        assert!(names.any(|it| it.unwrap().file_name().to_string_lossy().starts_with("damaged-")));
         member.start();
         wait_until_member_serves(member).await;
         assert_has(member, data, 70).await;
         assert_has(member, data, 71).await;
         assert_eq!(connect(member).range(get(72)).await.unwrap_err().code(), Code::DataLoss);
+    });
+}
+
+#[test]
+fn recovery_advises_no_normal_start_if_only_a_copy_has_the_value() {
+    block_on(async {
+        let data = Data { keys: 200, value_bytes: 4096 };
+        let mut cluster = start_with_files(1, data).await;
+        let (member, copy) = (&mut cluster.members[0], tempfile::tempdir().unwrap());
+        member.terminate();
+        let mut command = std::process::Command::new("cp");
+        assert!(
+            command.arg("-aT").arg(member.data_dir()).arg(copy.path()).status().unwrap().success()
+        );
+        member.start();
+        wait_until_member_serves(member).await;
+        put(&cluster, "later 1").await;
+        let member = &mut cluster.members[0];
+        corrupt(member, &data.value(70));
+        let both = format!("recover {} {}", member.data_dir().display(), copy.path().display());
+        let printed = stdout(run(&[], &both).await);
+        assert!(printed.contains("--new-cluster does, and no data is lost"), "{printed}");
     });
 }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::checkpoint::files::pieces::DataFileFetcher;
+use crate::checkpoint::files::salvage::Directories;
 use crate::disk::pieces::serve_pieces;
 use crate::disk::pieces::source::Source;
 use crate::state::cluster::ClusterState;
@@ -140,7 +141,8 @@ fn members_with_different_compressors_replace_each_others_corrupt_files() {
     destroy_sector(&own.disk, &manifest.files[0], 0);
     destroy_sector(&other.disk, &of_other.files[1], 0);
     let sources: [Source<'_>; 1] = [&|request| Some(serve_pieces(&other.disk, None, request))];
-    let mut fetcher = DataFileFetcher::new(&own.disk, &sources, &[]);
+    let none = Directories::default();
+    let mut fetcher = DataFileFetcher::new(&own.disk, &sources, &none);
     assert!(fetcher.complete_own(&manifest, &mut drop).unwrap());
     assert!(open(&own.disk).0.kept[0].files[0].compressed.is_some());
     assert_eq!(faults(&own.disk, text), (0, 0));
@@ -169,7 +171,8 @@ fn checkpoint_from_before_compression_is_repaired_from_compressed_twins() {
     destroy_sector(&own.disk, &manifest.files[0], 0);
     destroy_sector(&own.disk, &manifest.files[1], 50_000);
     let sources: [Source<'_>; 1] = [&|request| Some(serve_pieces(&other.disk, None, request))];
-    let directories = [own.disk.clone(), other.disk.clone()];
+    let disks = [own.disk.clone(), other.disk.clone()];
+    let directories = Directories { disks: &disks, founders: &[] };
     let mut fetcher = DataFileFetcher::new(&own.disk, &sources, &directories);
     assert!(fetcher.complete_own(manifest, &mut drop).unwrap());
     assert_eq!(open(&own.disk).0.kept, own.kept);
@@ -192,7 +195,8 @@ fn twins_are_combined_unless_their_corrupt_parts_overlap() {
             let sources: [Source<'_>; 1] =
                 [&|request| Some(serve_pieces(&other.disk, None, request))];
             // The other directory supplies only intact chunks, as a peer does.
-            let directories = [own.disk.clone()];
+            let disks = [own.disk.clone()];
+            let directories = Directories { disks: &disks, founders: &[] };
             let mut fetcher = DataFileFetcher::new(&own.disk, &sources, &directories);
             assert!(fetcher.complete_own(&own.kept[0], &mut drop).unwrap());
             assert_eq!(faults(&own.disk, value) == (0, 0), is_repaired, "{own_level:?} {percent}");

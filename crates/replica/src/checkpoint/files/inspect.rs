@@ -3,8 +3,8 @@
 use crate::checkpoint::files::compression::plain_len;
 use crate::checkpoint::files::manifest;
 use crate::checkpoint::files::names::data_name;
-use crate::checkpoint::files::reading::{check_file, newest_readable_manifest};
-use crate::checkpoint::files::value_files::stored_versions;
+use crate::checkpoint::files::reading::{check_file, readable_manifests};
+use crate::checkpoint::files::value_files::{check_blocks, stored_versions};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -21,7 +21,7 @@ pub struct CorruptValues {
     pub versions: Vec<(Bytes, i64)>,
 }
 
-/// Verifies the separate values of a directory's newest checkpoint, which a start does not read.
+/// Verifies the separate values, which a start does not read, in the checkpoint that it would use.
 /// Calls `progress` with the bytes that were read, and their total.
 ///
 /// # Errors
@@ -30,9 +30,15 @@ pub fn corrupt_values<D: Disk>(
     disk: &D,
     progress: &mut dyn FnMut(u64, u64),
 ) -> io::Result<Vec<CorruptValues>> {
-    let cluster = wal::owner(disk).map_err(io::Error::other)?.cluster;
-    let Manifest { files, store, index, .. } =
-        newest_readable_manifest(disk, cluster)?.unwrap_or_default().1;
+    corrupt_values_of(disk, wal::owner(disk).map_err(io::Error::other)?.cluster, progress)
+}
+
+pub(super) fn corrupt_values_of<D: Disk>(
+    disk: &D,
+    cluster: u64,
+    progress: &mut dyn FnMut(u64, u64),
+) -> io::Result<Vec<CorruptValues>> {
+    let Manifest { files, store, index, .. } = manifest_of_start(disk, cluster)?;
     let (mut buffer, mut corrupt) = (Vec::new(), Vec::new());
     let (mut done, total) = (0_u64, files.iter().fold(0, |sum, file| file.len.saturating_add(sum)));
     for file in &files {
@@ -61,6 +67,18 @@ pub fn corrupt_values<D: Disk>(
         corrupt.push(CorruptValues { file: manifest::name(raft::Index(index)), versions });
     }
     Ok(corrupt)
+}
+
+/// Returns the newest manifest that is not set aside and whose blocks are intact. Without one, a
+/// repair would complete the newest that can be read.
+fn manifest_of_start<D: Disk>(disk: &D, cluster: u64) -> io::Result<Manifest> {
+    let mut buffer = Vec::new();
+    let is_usable = |it: &Manifest| {
+        disk.open(&manifest::name(raft::Index(it.index))).is_ok()
+            && it.files.iter().all(|file| check_blocks(disk, file, &mut buffer).is_ok())
+    };
+    let usable = readable_manifests(disk, cluster)?.find(is_usable);
+    Ok(usable.or(readable_manifests(disk, cluster)?.next()).unwrap_or_default())
 }
 
 /// Reports the checkpoints in a member's directory and their data files, and what is damaged. Returns whether

@@ -17,7 +17,7 @@ pub(crate) mod manifest;
 pub(crate) mod names;
 pub(crate) mod pieces;
 pub(crate) mod reading;
-mod salvage;
+pub(crate) mod salvage;
 #[cfg(test)]
 mod salvage_tests;
 mod twins;

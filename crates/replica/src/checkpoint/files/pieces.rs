@@ -5,7 +5,7 @@ use crate::checkpoint::files::incoming::CHUNK_BYTES_MAX;
 use crate::checkpoint::files::manifest;
 use crate::checkpoint::files::names::{ARRIVING, SET_ASIDE, data_name};
 use crate::checkpoint::files::reading::check_file;
-use crate::checkpoint::files::salvage::Salvage;
+use crate::checkpoint::files::salvage::{Directories, Salvage};
 use crate::checkpoint::files::twins::{self, CHECKED_BYTES, FILE_BYTES_MAX};
 use crate::checkpoint::files::value_files::check_blocks;
 use crate::disk::pieces::source::{Report, Source};
@@ -83,11 +83,15 @@ pub(crate) struct DataFileFetcher<'a, D: Disk> {
     offered: Option<BTreeMap<(u64, u64), DataFile>>,
     /// All directories of a recovery, including `disk`. Without any, separate values are not
     /// verified, because a running member repairs those.
-    directories: &'a [D],
+    directories: &'a Directories<'a, D>,
 }
 
 impl<'a, D: Disk> DataFileFetcher<'a, D> {
-    pub(crate) fn new(disk: &'a D, sources: &'a [Source<'a>], directories: &'a [D]) -> Self {
+    pub(crate) fn new(
+        disk: &'a D,
+        sources: &'a [Source<'a>],
+        directories: &'a Directories<'a, D>,
+    ) -> Self {
         let (is_intact, rebuilt, offered) = Default::default();
         DataFileFetcher { disk, sources, is_intact, rebuilt, offered, directories }
     }
@@ -157,7 +161,7 @@ impl<'a, D: Disk> DataFileFetcher<'a, D> {
     }
 
     fn is_recovery(&self) -> bool {
-        !self.directories.is_empty()
+        !self.directories.disks.is_empty()
     }
 
     /// Rebuilds a file value by value. Only a recovery accepts that some values are lost, because a

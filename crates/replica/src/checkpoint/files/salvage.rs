@@ -1,7 +1,8 @@
 //! Finds separate values by address in the directories of stopped members, for `raft-kv recover`.
 //!
-//! A value is verified by its record alone. So it may come from any data file, manifest or log,
-//! however that is cut or compressed, and whatever else in it is corrupt.
+//! Within one history, an address names one value, and its record has the length and the checksum.
+//! So a value may come from any data file, manifest or log of that history, however that is cut or
+//! compressed, and whatever else in it is corrupt.
 
 use crate::checkpoint::files::loader::load;
 use crate::checkpoint::files::manifest;
@@ -9,6 +10,7 @@ use crate::checkpoint::files::names::is_outvoted;
 use crate::checkpoint::files::reading::readable_manifests;
 use crate::checkpoint::files::value_files::{ValueFiles, read_blocks};
 use crate::disk::storage::{entry_id, from_wal};
+use crate::state::cluster::members::Member;
 use crate::state::machine::StateMachine;
 use bytes::Bytes;
 use raft::{EntryKind, LogBase, Mark};
@@ -25,9 +27,24 @@ const READ_BYTES: usize = 4 << 20;
 /// A value, and its bytes once they are found.
 pub(super) type Wanted = (ValueRef, Option<Bytes>);
 
+/// The directories that a recovery searches. A member that repairs itself has none.
+pub(crate) struct Directories<'a, D> {
+    pub(crate) disks: &'a [D],
+    /// The members with which the history begins. Alarms depend on the members, and decide which
+    /// puts get an address.
+    pub(crate) founders: &'a [Member],
+}
+
+impl<D> Default for Directories<'_, D> {
+    fn default() -> Self {
+        Directories { disks: &[], founders: &[] }
+    }
+}
+
 /// The places in some directories that may have the values of one checkpoint, the *target*.
 pub(super) struct Salvage<'a, D: Disk> {
     disks: Vec<&'a D>,
+    founders: &'a [Member],
     target: LogBase,
     /// For each lost value that a put has kept, the address of the version that was written with
     /// it.
@@ -55,11 +72,12 @@ struct LogAfter<'a, D: Disk> {
 impl<'a, D: Disk> Salvage<'a, D> {
     /// Reads the manifests of these directories. It ignores those of another history, whose
     /// addresses name other values.
-    pub(super) fn new(disks: &'a [D], target: &Manifest) -> Salvage<'a, D> {
+    pub(super) fn new(directories: &Directories<'a, D>, target: &Manifest) -> Salvage<'a, D> {
         let inherited =
             target.store.iter().flat_map(|it| it.inherited.iter().zip(&it.inherited_from));
         let mut salvage = Salvage {
-            disks: disks.iter().filter(|disk| !is_outvoted(*disk)).collect(),
+            disks: directories.disks.iter().filter(|disk| !is_outvoted(*disk)).collect(),
+            founders: directories.founders,
             target: manifest::base(target),
             inherited: inherited.map(|(address, source)| (*address, *source)).collect(),
             files: BTreeMap::new(),
@@ -102,7 +120,7 @@ impl<'a, D: Disk> Salvage<'a, D> {
         }
         self.take(wanted, |address| self.in_manifests.get(&address).cloned());
         for log in &self.logs {
-            self.take(wanted, |address| log.find(address, &self.target));
+            self.take(wanted, |address| log.find(address, self));
         }
     }
 
@@ -155,23 +173,25 @@ impl<'a, D: Disk> Salvage<'a, D> {
 }
 
 impl<D: Disk> LogAfter<'_, D> {
-    fn find(&self, address: u64, target: &LogBase) -> Option<Bytes> {
+    fn find(&self, address: u64, salvage: &Salvage<'_, D>) -> Option<Bytes> {
         if address < self.first_address {
             return None;
         }
-        self.values.get_or_init(|| self.read(target).unwrap_or_default()).get(&address).cloned()
+        self.values.get_or_init(|| self.read(salvage).unwrap_or_default()).get(&address).cloned()
     }
 
-    fn read(&self, target: &LogBase) -> Option<BTreeMap<u64, Bytes>> {
+    fn read(&self, salvage: &Salvage<'_, D>) -> Option<BTreeMap<u64, Bytes>> {
+        let target = &salvage.target;
         let base = self.start.as_ref().map(manifest::base).unwrap_or_default();
         let (last, log) = Wal::intact_after(entry_id(base.position), self.disk).ok()?;
         let last = Some(last.index.min(target.position.index.0));
         let last = last.filter(|last| *last > base.position.index.0)?;
         let files = ValueFiles::new(self.disk.clone());
         let mut state = match &self.start {
+            // Before feature level 6, a manifest leaves the members to its reader.
+            Some(start) if start.members.is_empty() => return None,
             Some(start) => load(self.disk, &files, start, None, &mut |_, _| {}).ok()?.state,
-            // No address depends on the members.
-            None => StateMachine::new(Vec::new(), &files.cache),
+            None => StateMachine::new(salvage.founders.to_vec(), &files.cache),
         };
         // The values of the entries before a failure count all the same.
         let _ = replay(&mut state, (&log, last), base.lineage.at(base.position.index), target);

@@ -3,6 +3,7 @@
 use super::compression_tests::*;
 use super::*;
 use crate::checkpoint::files::pieces::{Candidate, DataFileFetcher};
+use crate::checkpoint::files::salvage::Directories;
 use crate::disk::pieces::serve_pieces;
 use crate::disk::pieces::source::Source;
 use crate::state::feature_level::FeatureLevel;
@@ -38,7 +39,8 @@ fn recover(own: &MemoryDisk, other: &MemoryDisk) -> usize {
     let sources: [Source<'_>; 2] =
         [&|it| Some(serve_pieces(own, None, it)), &|it| Some(serve_pieces(other, None, it))];
     let (manifest, mut written) = (Candidate::read_own(own, 0).unwrap().remove(0).manifest, 0);
-    let directories = [own.clone(), other.clone()];
+    let disks = [own.clone(), other.clone()];
+    let directories = Directories { disks: &disks, founders: &[] };
     let mut fetcher = DataFileFetcher::new(own, &sources, &directories);
     assert!(fetcher.complete_own(&manifest, &mut |_| written += 1).unwrap());
     written
@@ -103,4 +105,16 @@ fn salvage_combines_corrupt_keys_with_a_corrupt_value_in_the_same_chunk() {
         recover(&disks[own], &disks[1 - own]);
         assert_eq!(unreadable_keys(&disks[own]), [0; 0]);
     }
+}
+
+#[test]
+fn values_are_verified_in_the_older_checkpoint_if_a_start_falls_back_to_it() {
+    let own = directory(OLD, CUTS[0], &[3]);
+    let (mut files, _) = open(&own);
+    let mut newer = files.kept[0].clone();
+    newer.index += 1;
+    newer.files[0].digest += 1;
+    files.write_manifest(&newer).unwrap();
+    let corrupt = inspect::corrupt_values_of(&own, 0, &mut |_, _| {}).unwrap();
+    assert_eq!(Vec::from_iter(corrupt.iter().flat_map(|it| &it.versions).map(|it| &it.0)), ["3"]);
 }

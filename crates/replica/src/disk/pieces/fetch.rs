@@ -2,6 +2,7 @@
 
 use crate::checkpoint::files::names::is_outvoted;
 use crate::checkpoint::files::pieces::{Candidate, DataFileFetcher};
+use crate::checkpoint::files::salvage::Directories;
 use crate::disk::pieces::committed_mark::CommittedMark;
 use crate::disk::pieces::serve::serve_pieces;
 use crate::disk::pieces::source::{Report, Source};
@@ -33,7 +34,7 @@ pub(super) struct Fetched {
 pub(super) fn fetch_pieces<D: Disk>(
     disk: &D,
     others: &[Source<'_>],
-    directories: &[D],
+    directories: &Directories<'_, D>,
     report: Report<'_>,
 ) -> Result<Fetched, StorageError> {
     if is_outvoted(disk) {

@@ -10,11 +10,12 @@ mod fetch;
 mod serve;
 pub(crate) mod source;
 
-pub use combine::{combine, readable_after};
+pub use combine::{combine, readable_after, repair_like_a_start};
 pub use serve::{serve_pieces, serve_values, supplied_values, voter_status};
 
 use crate::checkpoint::files::names::{is_obsolete, is_outvoted};
 use crate::checkpoint::files::pieces::Candidate;
+use crate::checkpoint::files::salvage::Directories;
 use crate::disk::pieces::committed_mark::CommittedMark;
 use crate::disk::pieces::fetch::{Fetched, fetch_pieces, of_files};
 use crate::disk::pieces::source::{Report, Source};
@@ -72,10 +73,11 @@ impl PieceRepair {
         let (known, mut has_restored) = (self.batches.len(), false);
         // Only a running member manages the space for a whole checkpoint.
         let sources = if is_obsolete(disk) { &[] } else { peers };
-        let Fetched { checkpoint, batches } = fetch_pieces(disk, sources, &[], &mut |piece| {
-            has_restored = true;
-            report(piece);
-        })?;
+        let Fetched { checkpoint, batches } =
+            fetch_pieces(disk, sources, &Directories::default(), &mut |piece| {
+                has_restored = true;
+                report(piece);
+            })?;
         self.batches.extend(batches);
         let has_completed =
             has_restored && checkpoint != Position::ORIGIN && self.checkpoints.insert(checkpoint);
