@@ -136,7 +136,7 @@ fn refuse_a_logged_put(cluster: &mut Cluster) {
 #[test]
 fn recovery_takes_a_value_from_another_log_unless_its_entry_was_replaced() {
     for is_replaced in [false, true] {
-        let (mut cluster, _) = cluster_with(3, b"");
+        let (mut cluster, _) = Cluster::led(3, 1);
         refuse_a_logged_put(&mut cluster);
         let put_at_leader = |cluster: &mut Cluster, byte| {
             let (key, leader) = ("key".into(), cluster.elect());
