@@ -69,20 +69,7 @@ pub fn run(options: &Options) -> ExitCode {
 
 fn recover(options: &Options) -> Result<(), String> {
     let print = |line: String| _ = cli::print(line + "\n");
-    let mut survivors = Vec::new();
-    for path in &options.data_dirs {
-        let survivor = Survivor::read(path, options.new_cluster);
-        survivors.push(survivor.map_err(|why| format!("{}: {why}", path.display()))?);
-    }
-    check_same_cluster(&survivors)?;
-    for nth in 0..survivors.len() {
-        let others = disks_except(&survivors, survivors[nth].path);
-        let peers = disks_of_peers(&survivors, &survivors[nth]);
-        let survivor = &mut survivors[nth];
-        survivor
-            .predict(&others, &peers)
-            .map_err(|why| format!("{}: {why}", survivor.path.display()))?;
-    }
+    let survivors = read_all(options)?;
     // The order of positions is Raft's: the log that is most up to date has all that the others have committed.
     // Of two that reach as far, the log of a member that was outvoted may hold an entry that has changed.
     let best = survivors
@@ -127,6 +114,25 @@ fn recover(options: &Options) -> Result<(), String> {
          all clients that watch, because lost revisions will be reused."
     ));
     Ok(())
+}
+
+/// Reads the directories, and predicts the repair of each from the others.
+fn read_all(options: &Options) -> Result<Vec<Survivor<'_>>, String> {
+    let mut survivors = Vec::new();
+    for path in &options.data_dirs {
+        let survivor = Survivor::read(path, options.new_cluster);
+        survivors.push(survivor.map_err(|why| format!("{}: {why}", path.display()))?);
+    }
+    check_same_cluster(&survivors)?;
+    for nth in 0..survivors.len() {
+        let others = disks_except(&survivors, survivors[nth].path);
+        let peers = disks_of_peers(&survivors, &survivors[nth]);
+        let survivor = &mut survivors[nth];
+        survivor
+            .predict(&others, &peers)
+            .map_err(|why| format!("{}: {why}", survivor.path.display()))?;
+    }
+    Ok(survivors)
 }
 
 fn force(
