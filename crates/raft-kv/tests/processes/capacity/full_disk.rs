@@ -73,8 +73,8 @@ fn member_serves_reads_and_deletes_and_resumes() {
 fn member_resumes_after_its_values_stop_compressing() {
     const VALUE_BYTES: usize = 64 << 10;
     let compressible = |number: usize| {
-        let mut value = splitmix64::SplitMix64::new(number as u64).bytes(VALUE_BYTES / 8);
-        value.resize(VALUE_BYTES, 0);
+        let mut value = vec![0; VALUE_BYTES - VALUE_BYTES / 8];
+        value.extend(splitmix64::SplitMix64::new(number as u64).bytes(VALUE_BYTES / 8));
         value
     };
     let key = |number: usize| format!("key{number:07}");
