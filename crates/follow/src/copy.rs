@@ -8,7 +8,7 @@ use crate::comparison::{Absent, Compared, KeySet, compare};
 use crate::download::Download;
 use crate::error::Error;
 use crate::host::{Host, Member, Progress};
-use crate::positions::Reading;
+use crate::positions::{Reading, users_show_restore};
 use crate::settings;
 use crate::source::Source;
 use snapshot::Reader;
@@ -30,7 +30,7 @@ pub(crate) async fn copy<H: Host>(
     // After a restore or a forced new cluster, the keys that the source has lost look deleted.
     // The second reading covers a restore after the first one.
     let is_restored = bump_revision > revision
-        || snapshot.auth.has_new_history_since(&state.cluster.auth)
+        || users_show_restore(&snapshot.auth, &state)
         || Reading::take(source).await?.shows_restore(&state);
     let has_had_copy = state.following().partial.is_none_or(|it| it.whole_revision > 0);
     if let Some(kept) = kept.as_mut().filter(|_| is_restored && has_had_copy)

@@ -128,7 +128,9 @@ async fn session<H: Host>(
     let State { cluster, store } = host.state();
     let (session, own) = (attempts.session, store.revision().0);
     drop(store);
+    // Events would continue on another history, and the next position would erase the sign.
     let needs_copy = attempts.needs_copy
+        || reading.shows_restore(&host.state())
         || cluster.following.partial.is_some()
         || revision - own > EVENTS_BEHIND_MAX;
     // From a revision that the store has by then. At a compacted one, old releases of etcd lose events.
@@ -176,7 +178,7 @@ async fn stay_current<H: Host>(
     let state = host.state();
     // A restored source reuses auth revisions, and a restore of etcd may leave no trace.
     let has_etcd_users = source.kind == Kind::Etcd && state.cluster.auth.revision() > 1;
-    let doubts_users = !has_copied && (has_etcd_users || reading.shows_restore(&state));
+    let doubts_users = !has_copied && has_etcd_users;
     let (events, revision) = (Events::new(&state.store, session), state.store.revision().0);
     drop(state);
     let recovered = async {

@@ -1,4 +1,4 @@
-//! Recognizes a restore of the source by its Raft term and index.
+//! Recognizes a restore of the source by its Raft term and index, and by its auth revision.
 //!
 //! Once a restored source has compacted the revisions that it has reused, its keys no longer show the
 //! restore. Its log does:
@@ -10,6 +10,7 @@ use crate::error::Error;
 use crate::host::{Connection, Member, State, commit};
 use crate::source::{Kind, Source, implemented};
 use proto::etcdserverpb::StatusResponse;
+use replica::Auth;
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -101,4 +102,14 @@ impl Reading {
             && revision >= earlier.revision
             && revisions <= index.saturating_sub(earlier.index)
     }
+}
+
+/// Returns whether the source's current users cannot have followed from those in `state`.
+pub(crate) fn users_show_restore(users: &Auth, state: &State) -> bool {
+    let own = &state.cluster.auth;
+    // Without a position, this cluster's users may be from another source. A recovery of this
+    // cluster raises their revision too.
+    let are_copied =
+        state.following().source_position.is_some() && !own.has_new_history_since(users);
+    users.has_new_history_since(own) || are_copied && users.revision() < own.revision()
 }

@@ -3,6 +3,7 @@
 use crate::download::{AVOID_BALANCER, Download};
 use crate::error::Error;
 use crate::host::{self, Connection, Host, Member};
+use crate::positions::users_show_restore;
 use crate::rivals;
 use crate::source::{Kind, Source, implemented};
 use bytes::Bytes;
@@ -105,6 +106,10 @@ pub(crate) async fn refresh_users<H: Host>(
     session: u64,
 ) -> Result<(), Error> {
     let snapshot = Download::begin(source).await?.finish(host, &|_, _, _| {}).await?;
+    // Taking them would erase the sign of the restore. A copy compares the keys first.
+    if users_show_restore(&snapshot.auth, &host.state()) {
+        return Err(Error::HistoryLost);
+    }
     let users = changed_users(host, &snapshot.auth)?;
     drop(snapshot);
     commit(host, session, CopiedSettings { users, ..CopiedSettings::default() }).await

@@ -8,7 +8,7 @@ use crate::source::{RELEASES, Release, rebuilt};
 use crate::world::{Reached, World, ms, run, seeds};
 use follow::Error;
 use std::rc::Rc;
-use store::{Command, Store};
+use store::{Command, DeleteRange, Store};
 use tokio::time::sleep;
 
 #[test]
@@ -86,6 +86,55 @@ fn restored_source_that_compacts_reused_revisions_deletes_no_key() {
             });
         }
     }
+}
+
+#[test]
+fn restored_source_with_a_deletion_at_the_standbys_revision_adds_no_event() {
+    run(0, Release::RaftKv, &mut Reached::default(), async |world| {
+        let put = |key: &'static str| world.command_source(Command::Put(world.put(key.into())));
+        put("old");
+        let backup = world.source.borrow().machine.store.copy();
+        put("lost");
+        world.start_follower();
+        world.until_current().await;
+        sleep(ms(10_000)).await;
+        let revision = world.follower().committed.borrow().revision();
+        replace_store(world, backup);
+        let delete = DeleteRange { key: "old".into(), ..DeleteRange::default() };
+        world.command_source(Command::DeleteRange(delete));
+        put("new");
+        sleep(ms(10_000)).await;
+        assert_eq!(world.follower().committed.borrow().revision(), revision);
+        assert!(!world.follower().following().difference.is_empty());
+    });
+}
+
+#[test]
+fn wiped_source_with_the_same_term_deletes_no_key_or_user() {
+    run(0, Release::RaftKv, &mut Reached::default(), async |world| {
+        let put = |key: &'static str| world.command_source(Command::Put(world.put(key.into())));
+        let (empty, no_users, term) = {
+            let source = world.source.borrow();
+            (source.machine.store.copy(), source.machine.auth.clone(), source.term)
+        };
+        put("lost");
+        world.execute_at_source(&world.request(Operation::AddUser)).unwrap();
+        let users = world.source.borrow().machine.auth.to_etcd();
+        world.start_follower();
+        world.until_current().await;
+        sleep(ms(10_000)).await;
+        world.rules.borrow_mut().expects_difference = true;
+        world.source.borrow_mut().restore(empty, no_users);
+        world.source.borrow_mut().term = term;
+        world.source_changed.notify_waiters();
+        ["new"; 4].into_iter().for_each(put);
+        world.compact_source(0);
+        sleep(ms(10_000)).await;
+        let own = world.follower().committed.borrow();
+        assert!(keys(own.store.as_view(), 0).iter().any(|it| it.key == "lost"));
+        assert!(own.auth.to_etcd() == users);
+        assert!(own.following.difference.contains("restored source"));
+    });
 }
 
 #[test]
