@@ -64,20 +64,11 @@ fn assert_applied(cluster: &mut Cluster, proposal: Proposal) {
     assert!(matches!(reply, Reply::Applied { outcome: Ok(_), .. }), "{reply:?}");
 }
 
-fn restart_all(cluster: &mut Cluster) {
-    let members = cluster.alive();
-    members.iter().for_each(|member| cluster.crash(*member, || true));
-    members.iter().for_each(|member| cluster.start(*member));
-    cluster.connect_all();
-    cluster.elect();
-    cluster.tick(5);
-}
-
 /// Returns a cluster with the users root and alice, in which authentication is still disabled.
 fn with_users(space: SpaceLimits) -> Cluster {
     let mut cluster = Cluster::new(3, 7);
     cluster.space = space;
-    restart_all(&mut cluster);
+    cluster.restart_all();
     for name in [ROOT, "alice"] {
         for action in [Action::AddUser, Action::AddRole, Action::GrantRole, Action::GrantPermission]
         {
@@ -116,7 +107,7 @@ fn users_and_roles_survive_a_checkpoint_and_restart() {
     (0..20).for_each(|_| assert_applied(&mut cluster, put_by("alice", "a", LeaseId(0))));
     cluster.tick(5);
     assert!(cluster.digests.range(enabled..).any(|(_, written)| written.len() == 3));
-    restart_all(&mut cluster);
+    cluster.restart_all();
     for member in cluster.alive() {
         assert_eq!(cluster.life(member).published.cluster.auth, before);
     }
@@ -174,7 +165,7 @@ fn anonymous_write_is_denied_when_ordered_after_auth_enable() {
 fn forwarded_auth_change_is_refused_below_its_feature_level() {
     let (mut cluster, below) = (Cluster::new(3, 7), FeatureLevel(FeatureLevel::AUTH.0 - 1));
     cluster.supports = cluster.alive().into_iter().map(|member| (member, below)).collect();
-    restart_all(&mut cluster);
+    cluster.restart_all();
     let leader = cluster.elect();
     assert_eq!(cluster.life(leader).published.cluster.feature_level, below);
     let last = cluster.status(leader).last;

@@ -117,12 +117,8 @@ fn cut_log_supplies_a_value_that_was_written_after_the_older_checkpoint() {
 fn refuse_a_logged_put(cluster: &mut Cluster) {
     let restart_with = |cluster: &mut Cluster, quota_bytes| {
         cluster.space.quota_bytes = quota_bytes;
-        let members = cluster.alive();
-        members.iter().for_each(|member| cluster.crash(*member, || true));
-        members.iter().for_each(|member| cluster.start(*member));
-        cluster.connect_all();
-        let leader = cluster.elect();
-        cluster.tick(20);
+        let leader = cluster.restart_all();
+        cluster.tick(15);
         leader
     };
     let leader = restart_with(cluster, Some(100_000));

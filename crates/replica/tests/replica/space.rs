@@ -33,18 +33,8 @@ fn cluster_with(size: u64, space: SpaceLimits, checkpoint_bytes: usize) -> (Clus
     cluster.cost_limits.separate_bytes_min = Some(32);
     cluster.checkpoint_bytes =
         cluster.alive().into_iter().map(|id| (id, checkpoint_bytes)).collect();
-    let leader = restart_all(&mut cluster);
+    let leader = cluster.restart_all();
     (cluster, leader)
-}
-
-fn restart_all(cluster: &mut Cluster) -> NodeId {
-    let members = cluster.alive();
-    members.iter().for_each(|member| cluster.crash(*member, || true));
-    members.iter().for_each(|member| cluster.start(*member));
-    cluster.connect_all();
-    let leader = cluster.elect();
-    cluster.tick(5);
-    leader
 }
 
 /// Proposes a write, and waits for its reply.
@@ -116,7 +106,7 @@ fn quota_refuses_all_puts_until_space_is_freed_and_across_restarts() {
     let follower = cluster.follower();
     assert_eq!(fill(&mut cluster, follower), 27);
     assert_eq!(causes(&cluster, follower), [AlarmCause::Quota], "active when the client hears");
-    let leader = restart_all(&mut cluster);
+    let leader = cluster.restart_all();
     cluster.tick(100);
     let grant = || Proposal::new(RequestKind::LeaseGrant, &LeaseGrantRequest { id: 1, ttl: 9 });
     for member in cluster.alive() {
@@ -137,7 +127,7 @@ fn store_above_its_quota_starts_with_an_alarm_that_a_higher_quota_clears() {
     put_many(&mut cluster, leader, 50, "v");
     for (space, expected) in [(QUOTA, &[AlarmCause::Quota][..]), (NO_LIMITS, &[])] {
         cluster.space = space;
-        restart_all(&mut cluster);
+        cluster.restart_all();
         assert_eq!(
             (&causes(&cluster, leader)[..], cluster.contents(leader).1.len()),
             (expected, 50)
@@ -150,7 +140,7 @@ fn quota_holds_without_alarms_while_a_member_runs_an_older_release() {
     let mut cluster = Cluster::new(3, 7);
     cluster.space = QUOTA;
     cluster.supports.insert(id(3), FeatureLevel::MEMBERS);
-    let leader = restart_all(&mut cluster);
+    let leader = cluster.restart_all();
     assert_eq!((fill(&mut cluster, leader), causes(&cluster, leader)), (27, Vec::new()));
 }
 
@@ -204,7 +194,7 @@ fn differing_digests_raise_corrupt_until_they_agree_again() {
         let reply = write(&mut cluster, leader, put("small", ""));
         assert_eq!(reply == Reply::Alarmed(AlarmKind::Corrupt), size == 2, "{reply:?}");
         cluster.faulty = None;
-        restart_all(&mut cluster);
+        cluster.restart_all();
         cluster.tick(150);
         assert_eq!(causes(&cluster, leader), []);
     }
@@ -317,7 +307,7 @@ fn restarts_do_not_postpone_checkpoints() {
     let (mut cluster, leader) = cluster_with(1, NO_LIMITS, 300_000);
     for _ in 0..20 {
         (0..10).for_each(|_| drop(write(&mut cluster, leader, put("key", "v"))));
-        restart_all(&mut cluster);
+        cluster.restart_all();
     }
     assert!(bytes_of(&disk(&cluster, leader), ".wal") < 500_000);
 }
@@ -332,7 +322,7 @@ fn disks_that_fill_refuse_puts_and_recover_by_deletes() {
             .for_each(|member| disk(&cluster, *member).set_capacity(Some(1 << 20)));
         let keys = fill(&mut cluster, leader);
         assert!(keys > 150, "only {keys} keys fit");
-        let leader = restart_all(&mut cluster);
+        let leader = cluster.restart_all();
         assert!(causes(&cluster, leader).contains(&AlarmCause::Disk));
         assert_eq!(write(&mut cluster, leader, put("small", "")), NO_SPACE);
         free_before(&mut cluster, leader, "key 0100");
@@ -364,7 +354,7 @@ fn member_keeps_log_space_for_restarts_when_another_program_takes_all_that_is_fr
         assert!(deletes < 1000, "the disk never runs out");
     }
     assert!(deletes > 0 && cluster.life(leader).published.disk == DiskLevel::Exhausted);
-    restart_all(&mut cluster);
+    cluster.restart_all();
     let read = cluster.read(leader);
     cluster.settle();
     assert_eq!(cluster.reply(read), Some(&Reply::Readable));
@@ -396,7 +386,7 @@ fn alarm_clears_under_a_much_lower_quota() {
     let (mut cluster, leader) = cluster_with(1, quota(1_000_000), 200_000);
     fill(&mut cluster, leader);
     cluster.space = quota(40_000);
-    restart_all(&mut cluster);
+    cluster.restart_all();
     free_before(&mut cluster, leader, "kez");
     cluster.tick(5);
     assert_eq!(causes(&cluster, leader), []);

@@ -347,6 +347,17 @@ impl Cluster {
         self.alive().into_iter().filter(leads).max_by_key(|id| self.status(*id).term)
     }
 
+    /// Crashes and starts all running members, and returns their new leader.
+    pub fn restart_all(&mut self) -> NodeId {
+        let members = self.alive();
+        members.iter().for_each(|member| self.crash(*member, || true));
+        members.iter().for_each(|member| self.start(*member));
+        self.connect_all();
+        let leader = self.elect();
+        self.tick(5);
+        leader
+    }
+
     /// Lets time pass until somebody leads.
     pub fn elect(&mut self) -> NodeId {
         for _ in 0..400 {
