@@ -7,5 +7,6 @@ pub(crate) mod new_cluster;
 pub(crate) mod pieces;
 pub(crate) mod queue;
 pub(crate) mod release;
+pub(crate) mod replay_log;
 pub(crate) mod scrubber;
 pub(crate) mod storage;

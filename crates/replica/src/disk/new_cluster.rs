@@ -7,7 +7,8 @@
 
 use crate::checkpoint::work::{CheckpointEvent, CheckpointWork};
 use crate::disk::diagnosis::diagnose;
-use crate::disk::storage::{Restored, Started, Storage, StorageError, entry_id, from_wal};
+use crate::disk::replay_log::replay_log;
+use crate::disk::storage::{Restored, Started, Storage, StorageError, entry_id};
 use crate::state::cluster::members::{Member, Members, VERSIONS_SKIPPED};
 use crate::state::feature_level::FeatureLevel;
 use crate::state::frozen::FrozenState;
@@ -18,9 +19,6 @@ use std::io;
 use std::sync::Arc;
 use store::{ReadError, Revision, Unreadable};
 use wal::{Disk, Identity, LockedDisk, Options, Wal};
-
-/// Bytes of the log that are read at once.
-const READ_BYTES: usize = 4 << 20;
 
 /// Makes `own` the only member of a new cluster, durably, and returns the new list and the revision of its store. `first`
 /// are the members with which its log begins, and `draw` is a number that nobody has drawn before. Of a damaged log all
@@ -54,7 +52,7 @@ pub fn force_new_cluster<D: Disk>(
     let Started { storage, mut checkpoints, restored: Restored { log, state, cache, .. }, .. } =
         started.map_err(io::Error::other)?;
     let mut state = state.unwrap_or_else(|| StateMachine::new(first, &cache));
-    match (replay(&mut state, &reader, last.index), on_loss) {
+    match (replay_log(&mut state, &reader, last.index, |_| true), on_loss) {
         (Err(error), Some(on_loss)) if is_of_lost_value(&error) => {
             on_loss(state.applied().index.next())
         }
@@ -100,16 +98,6 @@ fn freeze_for(members: &Members, state: &mut StateMachine, base: LogBase) -> Fro
         cluster.feature_level = cluster.feature_level.max(FeatureLevel::MISSING_VALUES);
     }
     frozen
-}
-
-/// Applies the log up to the entry `last`.
-fn replay<D: Disk>(state: &mut StateMachine, log: &wal::Reader<D>, last: u64) -> io::Result<()> {
-    while state.applied().index.0 < last {
-        for entry in log.read(state.applied().index.next().0, last, READ_BYTES)? {
-            state.replay(&from_wal(entry)?)?;
-        }
-    }
-    Ok(())
 }
 
 fn is_of_lost_value(error: &io::Error) -> bool {

@@ -9,20 +9,17 @@ use crate::checkpoint::files::manifest;
 use crate::checkpoint::files::names::is_outvoted;
 use crate::checkpoint::files::reading::readable_manifests;
 use crate::checkpoint::files::value_files::{ValueFiles, read_blocks};
-use crate::disk::storage::{entry_id, from_wal};
+use crate::disk::replay_log::replay_log;
+use crate::disk::storage::entry_id;
 use crate::state::cluster::members::Member;
 use crate::state::machine::StateMachine;
 use bytes::Bytes;
 use raft::{EntryKind, LogBase, Mark};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use store::{Purpose, ValueRef, ValueSection, block_of};
-use wal::{Disk, Reader, Wal};
+use wal::{Disk, Wal};
 use wire::checkpoint::{DataFile, Manifest, Store};
-
-/// Bytes of a log that are read at once.
-const READ_BYTES: usize = 4 << 20;
 
 /// A value, and its bytes once they are found.
 pub(super) type Wanted = (ValueRef, Option<Bytes>);
@@ -193,38 +190,21 @@ impl<D: Disk> LogAfter<'_, D> {
             Some(start) => load(self.disk, &files, start, None, &mut |_, _| {}).ok()?.state,
             None => StateMachine::new(salvage.founders.to_vec(), &files.cache),
         };
+        let mut mark = base.lineage.at(base.position.index);
         // The values of the entries before a failure count all the same.
-        let _ = replay(&mut state, (&log, last), base.lineage.at(base.position.index), target);
+        let _ = replay_log(&mut state, &log, last, |entry| {
+            if entry.kind == EntryKind::Noop {
+                mark = Mark::decode(&entry.payload).or(mark);
+            }
+            // A replaced entry may have another value with the same address and checksum.
+            mark == target.lineage.at(entry.at.index)
+        });
         let store = state.store().freeze().checkpoint();
         let blocks = store.blocks().filter(|it| it.number() >= block_of(self.first_address));
         let read = |value: ValueRef| Some((value.address, value.read(Purpose::Rewrite).ok()?));
         let values = blocks.flat_map(|block| block.values()).filter_map(read);
         Some(values.chain(store.remainder().separate_values()).collect())
     }
-}
-
-/// Applies the entries up to `last` that the target has applied too. `mark` is in force before
-/// them.
-fn replay<D: Disk>(
-    state: &mut StateMachine,
-    (log, last): (&Reader<D>, u64),
-    mut mark: Option<Mark>,
-    target: &LogBase,
-) -> io::Result<()> {
-    while state.applied().index.0 < last {
-        for entry in log.read(state.applied().index.next().0, last, READ_BYTES)? {
-            let entry = from_wal(entry)?;
-            if entry.kind == EntryKind::Noop {
-                mark = Mark::decode(&entry.payload).or(mark);
-            }
-            // A replaced entry may have another value with the same address and checksum.
-            if mark != target.lineage.at(entry.at.index) {
-                return Ok(());
-            }
-            state.replay(&entry)?;
-        }
-    }
-    Ok(())
 }
 
 fn is_same_history(one: &LogBase, other: &LogBase) -> bool {
