@@ -179,11 +179,16 @@ fn is_damaged(data_dir: &Path) -> io::Result<bool> {
     Ok(!diagnose(&FileDisk::open_read_only(data_dir)?).map_err(io::Error::other)?.is_whole())
 }
 
-/// Copies the files of a directory into a new one, durably. A copy that fails leaves nothing, for it may have filled the disk.
+/// Copies the files of a directory into a new one inside it, durably. A copy that fails leaves
+/// nothing, because it may have filled the disk.
 fn keep_copy(from: &Path, to: &Path) -> io::Result<()> {
-    fs::create_dir(to)?;
-    copy_files(from, to).map_err(|error| {
-        let _ = fs::remove_dir_all(to);
+    // The copy of an interrupted run must not look complete, nor keep its space.
+    let unfinished = &to.with_file_name("damaged.tmp");
+    let _ = fs::remove_dir_all(unfinished);
+    fs::create_dir(unfinished)?;
+    let copied = copy_files(from, unfinished).and_then(|()| fs::rename(unfinished, to));
+    copied.and_then(|()| fs::File::open(from)?.sync_all()).map_err(|error| {
+        let _ = fs::remove_dir_all(unfinished);
         let why = "cannot back up its corrupt files, which needs free space equal to the \
                    size of the directory";
         io::Error::new(error.kind(), format!("{why}: {error}. Nothing was changed"))
@@ -242,6 +247,19 @@ mod tests {
         let mut copy = Vec::new();
         copy_readable(&read, 10_000, &mut copy).unwrap();
         assert!(copy == [vec![7; 4096], vec![0xff; 4096], vec![7; 1808]].concat());
+    }
+
+    #[test]
+    fn copy_replaces_that_of_an_interrupted_run() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = |name| folder.path().join(name);
+        fs::create_dir(path("damaged.tmp")).unwrap();
+        for name in ["file", "damaged.tmp/old"] {
+            fs::write(path(name), "content").unwrap();
+        }
+        keep_copy(folder.path(), &path("copy")).unwrap();
+        assert!(path("copy/file").exists());
+        assert!(!path("copy/old").exists() && !path("damaged.tmp").exists());
     }
 
     #[test]
