@@ -1,7 +1,7 @@
 //! Combines the surviving data directories of a cluster, and creates a new cluster from the most
 //! up-to-date one.
 
-use replica::{CorruptValues, corrupt_values};
+use replica::{CorruptValues, Marks, corrupt_values};
 use replica::{Diagnosis, StorageError, combine, diagnose, readable_after, repair_like_a_start};
 use server::PeerAddresses;
 use server::cluster::{Cluster, label};
@@ -83,6 +83,7 @@ fn recover(options: &Options) -> Result<(), String> {
     let path = best.path.display();
     survivors.iter().map(Survivor::line).for_each(print);
     check_none_removed(&survivors)?;
+    check_same_history(&survivors)?;
     print(format!("{path} is the most up to date. {}", what_may_be_lost(best, &survivors)));
     if let Some(warning) = server::unchecked_members(&best.cluster, &PeerAddresses::default()) {
         print(format!("Warning: {warning}."));
@@ -179,6 +180,23 @@ fn check_none_removed(survivors: &[Survivor<'_>]) -> Result<(), String> {
                 "the member in {other} is not in the member list of {one}: it was removed, or a \
                  new cluster was created without it. Each may have writes that the other lacks; \
                  leave one of them out"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Clusters that were founded or restored with equal flags have equal ids.
+fn check_same_history(survivors: &[Survivor<'_>]) -> Result<(), String> {
+    let marks = Vec::from_iter(survivors.iter().map(|it| (it.path, Marks::of(it.locked.disk()))));
+    for (path, own) in &marks {
+        if let Some((other, _)) = marks.iter().find(|it| it.0 != *path && own.contradict(&it.1)) {
+            return Err(format!(
+                "{} and {} have different histories: the cluster was founded again, restored, or \
+                 started from copies. Each may have writes that the other lacks; pass the \
+                 directories of one history only",
+                path.display(),
+                other.display()
             ));
         }
     }
@@ -359,8 +377,10 @@ fn what_may_be_lost(best: &Survivor<'_>, survivors: &[Survivor<'_>]) -> String {
                 .any(|it| it.can_start && !it.is_excluded && *id == it.cluster.own.into())
         };
         let has_copies = disks_of_peers(survivors, best).len() + 1 < survivors.len();
+        // Only a running member serves values, and one that replaces its files loses its own.
+        let can_all_run = !has_copies && survivors.iter().all(|it| it.can_start && !it.is_excluded);
         let is_enough = 2 * voters.clone().filter(can_start).count() > voters.count()
-            && (best.values.is_empty() || !has_copies);
+            && (can_all_run || survivors.iter().all(|it| it.values.is_empty()));
         let advice = if is_enough {
             "so start them normally. No new cluster is needed"
         } else {

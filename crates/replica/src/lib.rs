@@ -94,7 +94,7 @@ pub use disk::member_history::MemberHistory;
 pub use disk::new_cluster::force_new_cluster;
 pub use disk::pieces::source::{Report, Source};
 pub use disk::pieces::{
-    PieceRepair, RepairStep, combine, readable_after, repair_like_a_start, serve_pieces,
+    Marks, PieceRepair, RepairStep, combine, readable_after, repair_like_a_start, serve_pieces,
     serve_values, supplied_values, voter_status,
 };
 pub use disk::queue::{DiskReader, DiskWriter};

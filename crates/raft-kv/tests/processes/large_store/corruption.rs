@@ -134,6 +134,22 @@ fn value_that_no_member_has_fails_only_its_own_reads_until_it_is_overwritten() {
 }
 
 #[test]
+fn recovery_refuses_a_directory_of_an_earlier_cluster_with_the_same_id() {
+    block_on(async {
+        let mut cluster = start_with_files(1, Data { keys: 200, value_bytes: 4096 }).await;
+        let old = cluster.folder().join("old");
+        cluster.members[0].terminate();
+        std::fs::rename(cluster.members[0].data_dir(), &old).unwrap();
+        cluster.members[0].start();
+        cluster.wait_until_serving().await;
+        put(&cluster, "later 1").await;
+        cluster.members[0].terminate();
+        let both = format!("recover {} {}", cluster.members[0].data_dir().display(), old.display());
+        assert_prints(&run(&[], &both).await, false, &["different histories"]);
+    });
+}
+
+#[test]
 fn recovery_loses_only_the_value_that_is_corrupt_in_all_directories() {
     block_on(async {
         let data = Data { keys: 200, value_bytes: 4096 };
@@ -187,6 +203,22 @@ fn recovery_advises_no_normal_start_if_only_a_copy_has_the_value() {
         corrupt(member, &data.value(70));
         let both = format!("recover {} {}", member.data_dir().display(), copy.path().display());
         let printed = stdout(run(&[], &both).await);
+        assert!(printed.contains("--new-cluster does, and no data is lost"), "{printed}");
+    });
+}
+
+#[test]
+fn recovery_advises_no_normal_start_if_only_a_member_that_cannot_start_has_the_value() {
+    block_on(async {
+        let data = Data { keys: 200, value_bytes: 4096 };
+        let mut cluster = start_with_files(3, data).await;
+        cluster.members.iter_mut().for_each(|member| _ = member.terminate());
+        // The first value is in the same checked chunk as the keys.
+        cluster.members[..2].iter().for_each(|member| flip(member, &data.value(0)));
+        let (path, _) = holder(&cluster.members[2], &data.value(0));
+        std::fs::File::options().write(true).open(path).unwrap().write_all_at(&[7; 64], 0).unwrap();
+        let all = cluster.members.iter().map(|it| it.data_dir().display().to_string());
+        let printed = stdout(run(&[], &format!("recover {}", Vec::from_iter(all).join(" "))).await);
         assert!(printed.contains("--new-cluster does, and no data is lost"), "{printed}");
     });
 }

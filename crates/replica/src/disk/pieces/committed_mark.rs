@@ -1,4 +1,4 @@
-//! The history of a corrupt directory, as far as its readable parts show it.
+//! The history of a directory that may be corrupt, as far as its readable parts show it.
 
 use crate::checkpoint::files::pieces::Candidate;
 use raft::{EntryKind, Index, Lineage, Mark};
@@ -15,33 +15,8 @@ pub(super) struct CommittedMark {
 
 impl CommittedMark {
     /// Reads the log, and the directory's own `checkpoints`.
-    ///
-    /// A corrupt batch may hide a mark. So a mark counts only for the entries of its own term.
     pub(super) fn read<D: Disk>(disk: &D, checkpoints: &[Candidate]) -> Result<Self, WalError> {
-        let (mut newest, mut marks_by_term) = (CommittedMark::default(), BTreeMap::new());
-        let mut note = |index, mark| {
-            if index > newest.index {
-                newest = CommittedMark { index, mark: Some(mark) };
-            }
-        };
-        for Candidate { base, .. } in checkpoints {
-            if let Some(mark) = base.lineage.at(base.position.index) {
-                marks_by_term.insert(base.position.term.0, (base.position.index.0, mark));
-                note(base.position.index, mark);
-            }
-        }
-        wal::visit_readable_batches(disk, EntryKind::Noop.number(), &mut |batch| {
-            for entry in batch.entries {
-                let mark = Mark::decode(&entry.payload);
-                marks_by_term.extend(mark.map(|mark| (entry.id.term, (entry.id.index, mark))));
-            }
-            let committed = batch.commit.min(batch.last.index);
-            match marks_by_term.get(&batch.last.term) {
-                Some(&(from, mark)) if from <= committed => note(Index(committed), mark),
-                _ => {}
-            }
-        })?;
-        Ok(newest)
+        Ok(Marks::read(disk, checkpoints)?.committed)
     }
 
     /// Returns whether a log or checkpoint that ends at `last` reaches the committed entry.
@@ -53,5 +28,70 @@ impl CommittedMark {
     pub(super) fn is_contradicted_by(&self, lineage: &Lineage, last: Index) -> bool {
         let marks = self.mark.zip(lineage.at(self.index));
         self.is_reached_by(last) && marks.is_some_and(|(own, other)| own != other)
+    }
+}
+
+/// The readable marks of a directory.
+#[derive(Default)]
+pub struct Marks {
+    committed: CommittedMark,
+    /// For each term, an index at which its mark is in force, and that mark.
+    by_term: BTreeMap<u64, (u64, Mark)>,
+    /// The lineage and the last index of each checkpoint.
+    checkpoints: Vec<(Lineage, Index)>,
+}
+
+impl Marks {
+    /// Reads the marks of a stopped member's directory. It has none if its files cannot be listed
+    /// or opened, which [`diagnose`](crate::diagnose) reports.
+    pub fn of<D: Disk>(disk: &D) -> Marks {
+        let checkpoints = wal::owner(disk).map(|it| Candidate::read_own(disk, it.cluster));
+        let checkpoints = checkpoints.ok().and_then(Result::ok).unwrap_or_default();
+        Marks::read(disk, &checkpoints).unwrap_or_default()
+    }
+
+    /// Returns whether two directories are known to have different histories, so that the positions
+    /// of their logs cannot be compared.
+    pub fn contradict(&self, other: &Marks) -> bool {
+        let lacks_committed = |one: &Marks, other: &Marks| {
+            let mut checkpoints = one.checkpoints.iter();
+            checkpoints.any(|(lineage, last)| other.committed.is_contradicted_by(lineage, *last))
+        };
+        // Within one history, a term has one leader.
+        let has_other_leader = |(term, (_, mark)): (&u64, &(u64, Mark))| {
+            other.by_term.get(term).is_some_and(|(_, other)| other != mark)
+        };
+        self.by_term.iter().any(has_other_leader)
+            || lacks_committed(self, other)
+            || lacks_committed(other, self)
+    }
+
+    /// A corrupt batch may hide a mark. So a mark counts only for the entries of its own term.
+    fn read<D: Disk>(disk: &D, checkpoints: &[Candidate]) -> Result<Marks, WalError> {
+        let (mut committed, mut by_term) = (CommittedMark::default(), BTreeMap::new());
+        let mut note = |index, mark| {
+            if index > committed.index {
+                committed = CommittedMark { index, mark: Some(mark) };
+            }
+        };
+        for Candidate { base, .. } in checkpoints {
+            if let Some(mark) = base.lineage.at(base.position.index) {
+                by_term.insert(base.position.term.0, (base.position.index.0, mark));
+                note(base.position.index, mark);
+            }
+        }
+        wal::visit_readable_batches(disk, EntryKind::Noop.number(), &mut |batch| {
+            for entry in batch.entries {
+                let mark = Mark::decode(&entry.payload);
+                by_term.extend(mark.map(|mark| (entry.id.term, (entry.id.index, mark))));
+            }
+            let index = batch.commit.min(batch.last.index);
+            match by_term.get(&batch.last.term) {
+                Some(&(from, mark)) if from <= index => note(Index(index), mark),
+                _ => {}
+            }
+        })?;
+        let bases = checkpoints.iter().map(|it| (it.base.lineage.clone(), it.base.position.index));
+        Ok(Marks { committed, by_term, checkpoints: bases.collect() })
     }
 }

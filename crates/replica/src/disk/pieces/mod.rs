@@ -11,6 +11,7 @@ mod serve;
 pub(crate) mod source;
 
 pub use combine::{combine, readable_after, repair_like_a_start};
+pub use committed_mark::Marks;
 pub use serve::{serve_pieces, serve_values, supplied_values, voter_status};
 
 use crate::checkpoint::files::names::{is_obsolete, is_outvoted};
