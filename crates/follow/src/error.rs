@@ -144,7 +144,9 @@ impl fmt::Display for Error {
         match self {
             Error::Obstacle(text) | Error::Source(_, text) => f.write_str(text),
             Error::Difference(text) => write!(f, "this cluster differs from its source: {text}"),
-            Error::HistoryLost => f.write_str("the source has compacted or lost changes that are needed"),
+            Error::HistoryLost => {
+                f.write_str("the source has compacted or lost changes that are needed")
+            }
             Error::Superseded => f.write_str("the state of following has changed meanwhile; retry"),
         }
     }
