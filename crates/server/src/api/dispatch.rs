@@ -72,7 +72,7 @@ pub async fn serve(
             account.time_share().spawn(Arc::clone(&account).count_first_turns(handshakes));
             let (protocols, of_calls) = (security.protocols, Arc::clone(&budget));
             let served = account.within_share(Box::pin(async move {
-                let Some(socket) = security.open(socket).await else { return };
+                let Some(socket) = of_calls.account.secure(socket, security).await else { return };
                 // The socket itself fails only reads, and a connection may make none.
                 let cutoff = socket.distrusted().then(|()| tokio::time::sleep(DISTRUST_GRACE));
                 tokio::select! {

@@ -1,6 +1,9 @@
 //! One client cannot take another one's share of a member, or exceed its memory.
 
 use std::cell::Cell;
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prost::Message;
@@ -265,7 +268,7 @@ fn connections_of_one_certificate_lock_out_no_other_without_users() {
 }
 
 #[test]
-fn flood_of_handshakes_locks_out_no_certificate() {
+fn flood_of_silent_connections_locks_out_no_certificate_and_ends_no_slow_handshake() {
     run_alone(async {
         raise_open_file_limit();
         let mut site = Site::new(Kind::RaftKv, 1);
@@ -275,8 +278,17 @@ fn flood_of_handshakes_locks_out_no_certificate() {
         let first = Connection::secured(&endpoint, &site.options("root"));
         until("it serves", async || first.range(all_keys()).await.is_ok()).await;
         let address = site.cluster.members[0].endpoint();
-        let _silent = [(); 500].map(|()| std::net::TcpStream::connect(&address).unwrap());
+        let (began, mut slow) = (Instant::now(), TcpStream::connect(&address).unwrap());
+        // The first byte of a handshake.
+        slow.write_all(&[0x16]).unwrap();
+        let silent = [(); 500].map(|()| TcpStream::connect(&address).unwrap());
         Connection::secured(&endpoint, &site.options("alice")).range(all_keys()).await.unwrap();
+        let is_closed = |mut socket: &TcpStream| {
+            socket.set_nonblocking(true).unwrap();
+            !socket.read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+        };
+        until("a later connection is closed", async || is_closed(&silent[0])).await;
+        assert!(!is_closed(&slow) || began.elapsed() > Duration::from_secs(5));
     });
 }
 

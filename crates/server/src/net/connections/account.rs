@@ -6,7 +6,9 @@ use crate::base::limits::{
     REVOCATION_INTERVAL, REVOKED_PART, SHARE_BYTES_MIN,
 };
 use crate::base::time_shares::{Task, TimeShare, within};
+use crate::net::connections::security::Security;
 use crate::net::connections::shares::{Amounts, Resource, Shares};
+use crate::net::connections::socket::Socket;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -81,18 +83,20 @@ struct State {
     revocable: BTreeMap<Rank, oneshot::Sender<()>>,
     next_call: u64,
     revoked_at: Option<Instant>,
+    /// The time until which it is a newcomer without a pending call.
+    spared_until: Instant,
 }
 
 impl Account {
     /// Opens the account of a connection that has no user yet.
     pub fn open(shares: &Arc<Shares>, client: Option<SocketAddr>) -> Arc<Account> {
-        let user = find_user(shares, b"");
-        let state = State { user, revocable: BTreeMap::new(), next_call: 0, revoked_at: None };
+        let (user, opened) = (find_user(shares, b""), Instant::now());
+        let (revocable, spared_until) = (BTreeMap::new(), opened + NEWCOMER_TIME);
+        let state = State { user, revocable, next_call: 0, revoked_at: None, spared_until };
         let (held, turn, closing, has_had_turns, is_before_response) = Default::default();
         let mut holders = shares.holders();
         holders.next_id += 1;
         let (shares, id, state) = (Arc::clone(shares), holders.next_id, Mutex::new(state));
-        let opened = Instant::now();
         let account = Arc::new(Account {
             shares,
             id,
@@ -202,9 +206,27 @@ impl Account {
 
     /// Returns whether the connection has had no time yet to name its user. A pending call may be its login.
     pub(super) fn is_newcomer(&self) -> bool {
-        let is_anonymous = self.state().user.name.is_empty();
-        let time = if self.held(Resource::Requests) > 0 { FIRST_CALL_TIME } else { NEWCOMER_TIME };
-        is_anonymous && (self.opened.elapsed() < time || !self.has_had_turns.load(Relaxed))
+        let state = self.state();
+        state.user.name.is_empty()
+            && (Instant::now() < state.spared_until
+                || self.held(Resource::Requests) > 0 && self.opened.elapsed() < FIRST_CALL_TIME
+                || !self.has_had_turns.load(Relaxed))
+    }
+
+    /// Completes the TLS handshake of the connection, if it needs one. `None` if that fails.
+    ///
+    /// A handshake that has begun is spared like a pending call, because its round trips can take a
+    /// distant or busy client longer than [`NEWCOMER_TIME`].
+    pub async fn secure(&self, socket: Socket, security: Security) -> Option<Socket> {
+        if security.tls.is_none() {
+            return Some(socket);
+        }
+        if tokio::time::timeout(NEWCOMER_TIME, socket.readable()).await.is_ok() {
+            self.state().spared_until = self.opened + FIRST_CALL_TIME;
+        }
+        let socket = security.open(socket).await;
+        self.state().spared_until = Instant::now() + NEWCOMER_TIME;
+        socket
     }
 
     /// Waits for the turns that a newcomer gets on the thread of TLS handshakes, if it needs one, and

@@ -58,6 +58,16 @@ impl Socket {
         }
     }
 
+    /// Waits until the other end has sent bytes, or the connection has ended.
+    pub async fn readable(&self) {
+        let _ = match self {
+            Socket::Tcp(stream) => stream.readable().await,
+            Socket::Unix(stream) => stream.readable().await,
+            // The other end has sent a handshake.
+            Socket::Tls(_) => Ok(()),
+        };
+    }
+
     /// Takes the connection from its runtime.
     ///
     /// # Errors
