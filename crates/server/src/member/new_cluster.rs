@@ -270,7 +270,8 @@ mod tests {
         }
         // With the long name the path is longer than the system allows, even for root.
         let padding = "./".repeat((3950 - folder.path().as_os_str().len()) / 2);
-        let error = keep_copy(folder.path(), &folder.path().join(padding + "copy")).unwrap_err();
+        let error =
+            keep_copy(&folder.path().join(padding), &folder.path().join("copy")).unwrap_err();
         assert!(error.to_string().ends_with("Nothing was changed"), "{error}");
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2);
     }
