@@ -20,8 +20,9 @@ use crate::witnesses::Witnesses;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// A write that begins a new file of the log takes about as long as this many others.
-const SYNCS_PER_WRITE_MAX: u32 = 6;
+/// The length of a write, in fastest writes. One that begins a new file of the log and removes old
+/// ones takes eight syncs, and whole ticks understate the fastest.
+const SYNCS_PER_WRITE_MAX: u32 = 10;
 
 /// The state of a leader.
 #[derive(Clone, Debug, Hash)]
