@@ -69,7 +69,13 @@ pub fn run(options: &Options) -> ExitCode {
 
 fn recover(options: &Options) -> Result<(), String> {
     let print = |line: String| _ = cli::print(line + "\n");
-    let survivors = read_all(options)?;
+    let mut survivors = read_all(options)?;
+    let conflict = check_none_removed(&survivors).and_then(|()| check_same_history(&survivors));
+    if conflict.is_ok() {
+        predict_all(&mut survivors)?;
+    }
+    survivors.iter().map(Survivor::line).for_each(print);
+    conflict?;
     // The order of positions is Raft's: the log that is most up to date has all that the others have committed.
     // Of two that reach as far, the log of a member that was outvoted may hold an entry that has changed.
     let best = survivors
@@ -81,9 +87,6 @@ fn recover(options: &Options) -> Result<(), String> {
         })
         .expect("one is required");
     let path = best.path.display();
-    survivors.iter().map(Survivor::line).for_each(print);
-    check_none_removed(&survivors)?;
-    check_same_history(&survivors)?;
     print(format!("{path} is the most up to date. {}", what_may_be_lost(best, &survivors)));
     if let Some(warning) = server::unchecked_members(&best.cluster, &PeerAddresses::default()) {
         print(format!("Warning: {warning}."));
@@ -117,7 +120,6 @@ fn recover(options: &Options) -> Result<(), String> {
     Ok(())
 }
 
-/// Reads the directories, and predicts the repair of each from the others.
 fn read_all(options: &Options) -> Result<Vec<Survivor<'_>>, String> {
     let mut survivors = Vec::new();
     for path in &options.data_dirs {
@@ -125,15 +127,20 @@ fn read_all(options: &Options) -> Result<Vec<Survivor<'_>>, String> {
         survivors.push(survivor.map_err(|why| format!("{}: {why}", path.display()))?);
     }
     check_same_cluster(&survivors)?;
+    Ok(survivors)
+}
+
+/// Predicts the repair of each directory from the others.
+fn predict_all(survivors: &mut [Survivor<'_>]) -> Result<(), String> {
     for nth in 0..survivors.len() {
-        let others = disks_except(&survivors, survivors[nth].path);
-        let peers = disks_of_peers(&survivors, &survivors[nth]);
+        let others = disks_except(survivors, survivors[nth].path);
+        let peers = disks_of_peers(survivors, &survivors[nth]);
         let survivor = &mut survivors[nth];
         survivor
             .predict(&others, &peers)
             .map_err(|why| format!("{}: {why}", survivor.path.display()))?;
     }
-    Ok(survivors)
+    Ok(())
 }
 
 fn force(
@@ -188,17 +195,22 @@ fn check_none_removed(survivors: &[Survivor<'_>]) -> Result<(), String> {
 
 /// Clusters that were founded or restored with equal flags have equal ids.
 fn check_same_history(survivors: &[Survivor<'_>]) -> Result<(), String> {
-    let marks = Vec::from_iter(survivors.iter().map(|it| (it.path, Marks::of(it.locked.disk()))));
-    for (path, own) in &marks {
-        if let Some((other, _)) = marks.iter().find(|it| it.0 != *path && own.contradict(&it.1)) {
+    if survivors.len() == 1 {
+        return Ok(());
+    }
+    let mut earlier: Vec<(&Path, Marks)> = Vec::new();
+    for Survivor { path, locked, .. } in survivors {
+        let marks = Marks::of(locked.disk()).map_err(|why| format!("{}: {why}", path.display()))?;
+        if let Some((other, _)) = earlier.iter().find(|(_, other)| marks.contradict(other)) {
             return Err(format!(
                 "{} and {} have different histories: the cluster was founded again, restored, or \
                  started from copies. Each may have writes that the other lacks; pass the \
                  directories of one history only",
-                path.display(),
-                other.display()
+                other.display(),
+                path.display()
             ));
         }
+        earlier.push((path, marks));
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! The history of a directory that may be corrupt, as far as its readable parts show it.
 
 use crate::checkpoint::files::pieces::Candidate;
+use crate::disk::storage::{StorageError, of_checkpoints};
 use raft::{EntryKind, Index, Lineage, Mark};
 use std::collections::BTreeMap;
 use wal::{Disk, WalError};
@@ -32,7 +33,6 @@ impl CommittedMark {
 }
 
 /// The readable marks of a directory.
-#[derive(Default)]
 pub struct Marks {
     committed: CommittedMark,
     /// For each term, an index at which its mark is in force, and that mark.
@@ -42,12 +42,13 @@ pub struct Marks {
 }
 
 impl Marks {
-    /// Reads the marks of a stopped member's directory. It has none if its files cannot be listed
-    /// or opened, which [`diagnose`](crate::diagnose) reports.
-    pub fn of<D: Disk>(disk: &D) -> Marks {
-        let checkpoints = wal::owner(disk).map(|it| Candidate::read_own(disk, it.cluster));
-        let checkpoints = checkpoints.ok().and_then(Result::ok).unwrap_or_default();
-        Marks::read(disk, &checkpoints).unwrap_or_default()
+    /// Reads the marks of a stopped member's directory.
+    ///
+    /// # Errors
+    /// When META is lost, or a file cannot be read for another reason than corruption.
+    pub fn of<D: Disk>(disk: &D) -> Result<Marks, StorageError> {
+        let checkpoints = Candidate::read_own(disk, wal::owner(disk)?.cluster);
+        Ok(Marks::read(disk, &checkpoints.map_err(of_checkpoints)?)?)
     }
 
     /// Returns whether two directories are known to have different histories, so that the positions
