@@ -5,11 +5,11 @@ use crate::api;
 use crate::api::http::{http1, pages, serve_stream};
 use crate::base::limits::{
     CLIENT_HANDSHAKE_TIMEOUT, CLIENT_HELD_BYTES_MAX, CLIENT_UNSENT_BYTES_MAX, CONNECTION_BYTES,
-    DISTRUST_GRACE, PEER_URLS_BYTES_MAX, REQUEST_SLACK_BYTES,
+    DISTRUST_GRACE, FIRST_CALL_TIME, NEWCOMER_TIME, PEER_URLS_BYTES_MAX, REQUEST_SLACK_BYTES,
 };
 use crate::base::os::open_files::ConnectionPermit;
 use crate::net::connections::accept::LimitedListener;
-use crate::net::connections::account::Priority;
+use crate::net::connections::account::{Account, Priority};
 use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::charge::Charge;
 use crate::net::connections::security::{Incoming, Security};
@@ -72,7 +72,9 @@ pub async fn serve(
             account.time_share().spawn(Arc::clone(&account).count_first_turns(handshakes));
             let (protocols, of_calls) = (security.protocols, Arc::clone(&budget));
             let served = account.within_share(Box::pin(async move {
-                let Some(socket) = of_calls.account.secure(socket, security).await else { return };
+                let Some(socket) = secure(&of_calls.account, socket, security).await else {
+                    return;
+                };
                 // The socket itself fails only reads, and a connection may make none.
                 let cutoff = socket.distrusted().then(|()| tokio::time::sleep(DISTRUST_GRACE));
                 tokio::select! {
@@ -93,6 +95,22 @@ pub async fn serve(
         }
     })
     .await;
+}
+
+/// Completes the TLS handshake of a connection, if it needs one. `None` if that fails.
+///
+/// A handshake that has begun is spared like a pending call, because its round trips can take a
+/// distant or busy client longer than [`NEWCOMER_TIME`].
+async fn secure(account: &Account, socket: Socket, security: Security) -> Option<Socket> {
+    if security.tls.is_none() {
+        return Some(socket);
+    }
+    if tokio::time::timeout(NEWCOMER_TIME, socket.readable()).await.is_ok() {
+        account.spare_for(FIRST_CALL_TIME);
+    }
+    let socket = security.open(socket).await;
+    account.spare_for(NEWCOMER_TIME);
+    socket
 }
 
 /// Handles each accepted connection, and returns only when `stop` turns true. The listeners close

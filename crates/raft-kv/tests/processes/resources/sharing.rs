@@ -278,17 +278,23 @@ fn flood_of_silent_connections_locks_out_no_certificate_and_ends_no_slow_handsha
         let first = Connection::secured(&endpoint, &site.options("root"));
         until("it serves", async || first.range(all_keys()).await.is_ok()).await;
         let address = site.cluster.members[0].endpoint();
-        let (began, mut slow) = (Instant::now(), TcpStream::connect(&address).unwrap());
-        // The first byte of a handshake.
-        slow.write_all(&[0x16]).unwrap();
-        let silent = [(); 500].map(|()| TcpStream::connect(&address).unwrap());
-        Connection::secured(&endpoint, &site.options("alice")).range(all_keys()).await.unwrap();
         let is_closed = |mut socket: &TcpStream| {
             socket.set_nonblocking(true).unwrap();
             !socket.read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
         };
-        until("a later connection is closed", async || is_closed(&silent[0])).await;
-        assert!(!is_closed(&slow) || began.elapsed() > Duration::from_secs(5));
+        until("a handshake outlasts later connections", async || {
+            let (began, mut slow) = (Instant::now(), TcpStream::connect(&address).unwrap());
+            // The first byte of a handshake.
+            slow.write_all(&[0x16]).unwrap();
+            let silent = [(); 500].map(|()| TcpStream::connect(&address).unwrap());
+            Connection::secured(&endpoint, &site.options("alice")).range(all_keys()).await.unwrap();
+            until("a later connection is closed", async || is_closed(&silent[0])).await;
+            // A handshake is spared for five seconds, so a longer attempt is repeated.
+            let is_open = !is_closed(&slow);
+            assert!(is_open || began.elapsed() > Duration::from_secs(5));
+            is_open
+        })
+        .await;
     });
 }
 

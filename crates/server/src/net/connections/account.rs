@@ -6,9 +6,7 @@ use crate::base::limits::{
     REVOCATION_INTERVAL, REVOKED_PART, SHARE_BYTES_MIN,
 };
 use crate::base::time_shares::{Task, TimeShare, within};
-use crate::net::connections::security::Security;
 use crate::net::connections::shares::{Amounts, Resource, Shares};
-use crate::net::connections::socket::Socket;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -17,7 +15,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
 
@@ -213,20 +211,9 @@ impl Account {
                 || !self.has_had_turns.load(Relaxed))
     }
 
-    /// Completes the TLS handshake of the connection, if it needs one. `None` if that fails.
-    ///
-    /// A handshake that has begun is spared like a pending call, because its round trips can take a
-    /// distant or busy client longer than [`NEWCOMER_TIME`].
-    pub async fn secure(&self, socket: Socket, security: Security) -> Option<Socket> {
-        if security.tls.is_none() {
-            return Some(socket);
-        }
-        if tokio::time::timeout(NEWCOMER_TIME, socket.readable()).await.is_ok() {
-            self.state().spared_until = self.opened + FIRST_CALL_TIME;
-        }
-        let socket = security.open(socket).await;
-        self.state().spared_until = Instant::now() + NEWCOMER_TIME;
-        socket
+    /// Lets a connection without a user stay a newcomer for this long from now.
+    pub fn spare_for(&self, time: Duration) {
+        self.state().spared_until = Instant::now() + time;
     }
 
     /// Waits for the turns that a newcomer gets on the thread of TLS handshakes, if it needs one, and
