@@ -103,8 +103,9 @@ process_tests() {
     cargo test --workspace --test processes -- "$@"
 }
 
-# Runs the ignored process tests that have no nightly part of their own.
-tests_with_tools() {
+# ignored_tests [OPTION]...: runs the ignored process tests that have no nightly part of their own.
+ignored_tests() {
     process_tests --ignored --skip capacity:: --skip clients:: --skip upgrade:: --skip old_etcd \
-        --skip backup::stores:: --skip drills:: --skip large_store::
+        --skip backup::stores:: --skip drills:: --skip large_store::store_ten \
+        --skip large_store::commands "$@"
 }

@@ -241,6 +241,7 @@ async fn use_everything(data: Data, limit: &str, program: Option<PathBuf>) -> us
 }
 
 #[test]
+#[ignore = "slow; `.ci/nightly full` runs it"]
 fn store_beyond_the_memory_limit_serves_every_feature() {
     run_alone(async {
         use_everything(Data { keys: 2600, value_bytes: 64 << 10 }, "--memory-limit=96MiB", None)
@@ -261,6 +262,7 @@ fn store_ten_times_the_memory_limit_stays_within_it() {
 }
 
 #[test]
+#[ignore = "slow; `.ci/nightly full` runs it"]
 fn archive_beyond_the_cache_of_its_commands_is_verified_restored_and_undeleted() {
     block_on(async {
         let (folder, data) =

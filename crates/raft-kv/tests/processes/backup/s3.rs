@@ -134,6 +134,7 @@ fn delete_error_for_unknown_key_does_not_end_the_member() {
 }
 
 #[test]
+#[ignore = "slow; `.ci/nightly full` runs it"]
 fn huge_responses_fail_only_the_backup() {
     block_on(async {
         // An unoptimised build parses long tags much sooner than long keys.

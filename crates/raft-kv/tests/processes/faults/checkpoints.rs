@@ -114,6 +114,7 @@ fn page(member: &Member, path: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow; `.ci/nightly full` runs it"]
 fn a_member_that_starts_far_behind_tells_who_asks_and_attracts_nobody() {
     run_alone(async {
         let (mut cluster, away) = cluster_with_member_far_behind().await;
@@ -146,6 +147,7 @@ fn a_member_that_starts_far_behind_tells_who_asks_and_attracts_nobody() {
 
 /// etcd #15271. A watcher gets each change once, with the version before, or is told that it was compacted.
 #[test]
+#[ignore = "slow; `.ci/nightly full` runs it"]
 fn watchers_stay_when_their_member_goes_on_from_a_checkpoint() {
     run_alone(async {
         for compacts in [false, true] {

@@ -173,6 +173,7 @@ fn change_memory(process: u32, text: &[u8], first: u8) {
 
 /// No checksum finds a bit that flips, decides a transaction, and flips back.
 #[test]
+#[ignore = "slow; `.ci/nightly full` runs it"]
 fn a_member_whose_memory_changes_is_outvoted_and_serves_the_right_value_again() {
     run_alone(async {
         const VALUE: &str = "a value that all members had";

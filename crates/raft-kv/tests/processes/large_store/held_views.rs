@@ -54,6 +54,7 @@ async fn write(member: &Member, parts: impl IntoIterator<Item = usize>) {
 }
 
 #[test]
+#[ignore = "slow; `.ci/nightly full` runs it"]
 fn snapshot_outlasts_any_amount_of_later_writes() {
     block_on(async {
         let cluster = start(20).await;
@@ -64,6 +65,7 @@ fn snapshot_outlasts_any_amount_of_later_writes() {
 }
 
 #[test]
+#[ignore = "slow; `.ci/nightly full` runs it"]
 fn snapshot_does_not_keep_the_part_that_was_sent() {
     block_on(async {
         let cluster = start(24).await;

@@ -55,6 +55,7 @@ where
 }
 
 #[test]
+#[ignore = "slow; `.ci/nightly full` runs it"]
 fn large_delete_transaction_and_revocation_each_make_one_revision() {
     const KEYS: usize = 110_000;
     run_alone(async {
@@ -214,6 +215,7 @@ fn unread_events_and_lists_delay_no_renewal_event_or_read() {
 }
 
 #[test]
+#[ignore = "slow; `.ci/nightly full` runs it"]
 fn multiplied_work_is_refused_and_changes_nothing() {
     run_alone(async {
         let (cluster, connection) = start(1, 256).await;

@@ -287,6 +287,7 @@ fn answers_that_nobody_takes_are_bounded() {
 /// Regression test: writes of 60 bytes have answers of 20,000 keys each. All 300 were applied, and
 /// their answers kept as 700 MB, before the first was read.
 #[test]
+#[ignore = "slow; `.ci/nightly full` runs it"]
 fn answers_to_writes_that_nobody_takes_are_bounded() {
     const KEYS: usize = 20_000;
     const IN_ONE_TXN: usize = 100;
@@ -359,6 +360,7 @@ fn a_write_keeps_its_turn_when_its_client_waits_no_longer() {
 }
 
 #[test]
+#[ignore = "slow; `.ci/nightly full` runs it"]
 fn a_long_read_keeps_nobody_waiting() {
     const IN_ONE_TXN: usize = 100;
     const READS: usize = 4;

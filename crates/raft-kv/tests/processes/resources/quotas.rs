@@ -163,6 +163,7 @@ fn metrics_show_only_the_fullest_quotas() {
 }
 
 #[test]
+#[ignore = "slow; `.ci/nightly full` runs it"]
 fn rate_that_is_not_reached_keeps_the_backpressure_of_a_connection() {
     run_alone(async {
         let cluster = teams::start(&["--memory-limit=256MiB"]).await;
