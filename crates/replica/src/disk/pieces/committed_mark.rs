@@ -45,7 +45,8 @@ impl Marks {
     /// Reads the marks of a stopped member's directory.
     ///
     /// # Errors
-    /// When META is lost, or a file cannot be read for another reason than corruption.
+    /// When META is lost, or the listing or a segment fails for another reason than corruption. An
+    /// unreadable manifest counts as corrupt.
     pub fn of<D: Disk>(disk: &D) -> Result<Marks, StorageError> {
         let checkpoints = Candidate::read_own(disk, wal::owner(disk)?.cluster);
         Ok(Marks::read(disk, &checkpoints.map_err(of_checkpoints)?)?)
