@@ -43,7 +43,7 @@ pub enum Command {
 #[command(after_help = "Examples:
   cargo run --release -p bench -- compare
   cargo run --release -p bench -- compare --only put-64 put-256 --etcd /usr/bin/etcd
-  cargo run --release -p bench -- compare --only manual --rounds 5 --write-docs
+  cargo run --release -p bench -- compare --only manual --rounds 3 --write-docs
 
 Names for --only:
   rows       put, get, sget, range, count, txn, mixed, each also with its clients (put-64);
@@ -56,11 +56,11 @@ Names for --only:
   cloud      cloud-zones-3, cloud-zones-5 (both need root), cloud-regions-3, cloud-regions-5,
              cloud-silent-leader; they run only when they are named
   following  follow-etcd, follow-large, follow-standby; they run only when they are named
-  others     limits, keys, values, failover, overwrites, restart, restart-1m, restart-10m;
+  others     limits, keys, values, failover, overwrites, restart; restart-1m, restart-10m,
              large-store, pods and pods-alone, which run only when they are named
   headline   limits, put-1, put-16, put-64, put-256, get-256, failover, kubernetes, one-client,
              cloud-regions-3, cloud-silent-leader
-  further    get-1, range-64, txn-64, put-64-2k, put-64-16k, restart-1m, restart-10m,
+  further    get-1, range-64, txn-64, put-64-2k, put-64-16k, restart,
              watch-one-key, watch-prefix, lease-renewals, member-join, member-restart,
              steady-200, steady-2000, memory
   manual     headline, and all other generated figures of the manual; needs root")]
@@ -133,7 +133,8 @@ pub struct Setup {
     /// Number of keys of `restart`, `overwrites` and `large-store` (where 262144 keys are 1 GiB)
     #[arg(long, value_name = "N")]
     pub keys: Option<u64>,
-    /// Size of the store of `pods` and `pods-alone` in GB, half of which is history [default: 5]
+    /// Size of the store of `pods` and `pods-alone` in GB, half of which is history
+    /// [default: 2, or 5 with --full]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1000))]
     pub gigabytes: Option<u64>,
     /// Directory for the members' data, on a disk; it is emptied at the end [default: below target]

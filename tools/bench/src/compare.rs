@@ -51,9 +51,33 @@ pub fn run(options: &Compare) -> Result {
         println!("\n{}", report::docs::render(&findings, report::Extent::Summary));
     }
     println!("tables, plots and numbers are in {}", out.display());
-    done?;
     let sections = scenarios::own_sections();
-    if options.write_docs { report::docs::write(findings, &sections) } else { Ok(()) }
+    if options.write_docs
+        && (done.is_ok() || keep_finished(&mut findings, &selection, settings.rounds, &sections))
+    {
+        report::docs::write(findings, &sections)?;
+    }
+    done
+}
+
+/// Removes the scenarios that a failed or interrupted run did not finish. Returns whether the rest
+/// can be published, which it cannot if a missing measurement shares its section with others.
+fn keep_finished(
+    findings: &mut Findings,
+    selection: &Selection,
+    rounds: usize,
+    own_sections: &[&str],
+) -> bool {
+    for scenario in &selection.scenarios {
+        let measured = findings.scenarios.iter().filter(|it| it.title == scenario.title);
+        if measured.filter(|it| it.found.iter().all(|(_, one)| one.is_ok())).count() < rounds {
+            if !own_sections.contains(&scenario.name) {
+                return false;
+            }
+            findings.scenarios.retain(|it| it.name != scenario.name);
+        }
+    }
+    findings.rows.len() == rounds * selection.rows.len()
 }
 
 /// Runs part by part. If one fails, its error is printed and the others still run.
@@ -199,4 +223,31 @@ fn idle(clusters: &[Cluster], time: Duration) -> Result<Vec<(System, f64)>> {
     let costs = before.iter().zip(&after).map(|(before, after)| after.since(before));
     let cores = costs.map(|usage| usage.cpu_micros / 1e6 / usage.seconds);
     Ok(clusters.iter().map(|cluster| cluster.system).zip(cores).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::findings::Machine;
+    use crate::settings::QUICK;
+
+    /// Returns the published rounds of a run of two rounds that ended after `measured` of them.
+    fn published(only: &str, measured: usize) -> Option<Vec<&'static str>> {
+        let only: Vec<_> = only.split(' ').map(str::to_owned).collect();
+        let selection = Selection::new(&only, &QUICK).unwrap();
+        let mut findings = Findings::new(false, Machine(Vec::new()));
+        for it in selection.scenarios.iter().flat_map(|it| [it, it]).take(measured) {
+            let (name, title) = (it.name, it.title.clone());
+            findings.scenarios.push(ScenarioFindings { name, title, found: Vec::new() });
+        }
+        keep_finished(&mut findings, &selection, 2, &scenarios::own_sections())
+            .then(|| findings.scenarios.iter().map(|it| it.name).collect())
+    }
+
+    #[test]
+    fn interrupted_run_publishes_only_whole_sections() {
+        assert_eq!(published("failover pods", 3), Some(vec!["failover"; 2]));
+        assert_eq!(published("failover kubernetes", 3), None);
+        assert_eq!(published("put-1 pods", 2), None);
+    }
 }

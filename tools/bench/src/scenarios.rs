@@ -18,7 +18,7 @@ mod watches;
 
 use std::path::Path;
 
-use self::Group::{Cloud, Costs, Further, Usual};
+use self::Group::{Cloud, Costs, Further, Manual, Usual};
 use self::costs::{backups, gateway, sharing, users};
 use self::failover::Failure;
 use self::large_store::pods;
@@ -67,9 +67,9 @@ pub fn all(settings: &Settings) -> Vec<Scenario> {
         row("failover", &[Usual], format!("Failover, {failover_rounds} kills"))
             .required()
             .run(move |site| failover::measure(site, failover_rounds, Failure::Killed)),
-        restart("restart", &[Usual], settings.restart_keys, systems),
-        restart("restart-1m", &[Further], settings.large_restart_keys, systems),
-        restart("restart-10m", &[Further], 10 * settings.large_restart_keys, RAFT_KV),
+        restart("restart", &[Usual, Further], settings.restart_keys, systems),
+        restart("restart-1m", &[], settings.large_restart_keys, systems),
+        restart("restart-10m", &[], 10 * settings.large_restart_keys, RAFT_KV),
         row("overwrites", &[Usual], format!("Overwriting {} keys", number(overwriting.keys)))
             .of(systems)
             .run(move |site| overwrites::measure(site, &overwriting)),
@@ -111,6 +111,12 @@ pub fn all(settings: &Settings) -> Vec<Scenario> {
         row("memory", &[Usual, Further], memory::title(&sizes))
             .of(RAFT_KV)
             .run(|site| block_on(memory::measure(site))),
+        cloud("cloud-zones-3", &[Cloud], 3, cloud::ZONES),
+        cloud("cloud-zones-5", &[Cloud], 5, cloud::ZONES),
+        cloud("cloud-regions-3", &[Cloud], 3, cloud::REGIONS),
+        cloud("cloud-regions-5", &[Cloud], 5, cloud::REGIONS),
+        row("cloud-silent-leader", &[Cloud], format!("Paused leader, {failover_rounds} pauses"))
+            .run(move |site| failover::measure(site, failover_rounds, Failure::Paused)),
         row("cost-users", &[Costs], format!("Mutual TLS with one or {tenants} users"))
             .run(|site| users::measure(site)),
         // etcd has no quotas of prefixes, no fair shares and no continuous backup.
@@ -129,12 +135,12 @@ pub fn all(settings: &Settings) -> Vec<Scenario> {
         row("cost-snapshot", &[Costs], format!("A snapshot of {restored}"))
             .members(1)
             .run(backups::snapshot),
-        row("large-store", &[], large_store::title(&sizes))
+        row("large-store", &[Manual], large_store::title(&sizes))
             .of(systems)
             .members(1)
             .flags(large_store::flags)
             .run(large_store::measure),
-        row("pods", &[], pods::title(&sizes, "1 to 3 members"))
+        row("pods", &[Manual], pods::title(&sizes, "1 to 3 members"))
             .of(systems)
             .members(1)
             .flags(pods::flags)
@@ -144,30 +150,24 @@ pub fn all(settings: &Settings) -> Vec<Scenario> {
             .members(1)
             .flags(pods::flags)
             .run(pods::alone),
-        row("follow-etcd", &[], following::etcd_title())
+        row("follow-etcd", &[Manual], following::etcd_title())
             .following(System::Etcd)
             .run(following::etcd),
-        row("follow-large", &[], following::copy_title(&sizes))
+        row("follow-large", &[Manual], following::copy_title(&sizes))
             .following(System::Etcd)
             .members(1)
             .run(|site| following::copy(site)),
-        row("follow-standby", &[], following::standby_title())
+        row("follow-standby", &[Manual], following::standby_title())
             .following(System::RaftKv)
             .members(1)
             .run(following::standby),
-        cloud("cloud-zones-3", &[Cloud], 3, cloud::ZONES),
-        cloud("cloud-zones-5", &[Cloud], 5, cloud::ZONES),
-        cloud("cloud-regions-3", &[Cloud], 3, cloud::REGIONS),
-        cloud("cloud-regions-5", &[Cloud], 5, cloud::REGIONS),
-        row("cloud-silent-leader", &[Cloud], format!("Paused leader, {failover_rounds} pauses"))
-            .run(move |site| failover::measure(site, failover_rounds, Failure::Paused)),
     ];
     values.chain(others).chain(keys).collect()
 }
 
 /// Returns the names of the scenarios that the manual has apart from the main results.
 pub fn own_sections() -> Vec<&'static str> {
-    let is_apart = |it: &Scenario| matches!(it.groups, [] | [Costs | Cloud, ..]);
+    let is_apart = |it: &Scenario| matches!(it.groups, [Costs | Cloud | Manual, ..]);
     all(&QUICK).into_iter().filter(is_apart).map(|it| it.name).collect()
 }
 
@@ -179,6 +179,8 @@ pub enum Group {
     Further,
     Costs,
     Cloud,
+    /// The scenarios of the manual that are in no other group.
+    Manual,
 }
 
 /// A row of the table.

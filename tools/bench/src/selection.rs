@@ -7,8 +7,12 @@ use crate::scenarios::{self, Group, Scenario};
 use crate::settings::Settings;
 
 /// The names that select a group of scenarios.
-const GROUPS: [(&str, Group); 3] =
-    [("further", Group::Further), ("costs", Group::Costs), ("cloud", Group::Cloud)];
+const GROUPS: [(&str, Group); 4] = [
+    ("further", Group::Further),
+    ("costs", Group::Costs),
+    ("cloud", Group::Cloud),
+    ("manual", Group::Manual),
+];
 
 /// The names that `headline` stands for: the figures of docs/performance.md and the README.
 pub const HEADLINE: [&str; 11] = [
@@ -28,19 +32,8 @@ pub const HEADLINE: [&str; 11] = [
 /// The rows that `further` selects besides scenarios.
 const FURTHER: [&str; 5] = ["get-1", "range-64", "txn-64", "put-64-2k", "put-64-16k"];
 
-/// The names that `manual` stands for: all generated figures of the manual.
-const MANUAL: [&str; 10] = [
-    "headline",
-    "further",
-    "costs",
-    "cloud",
-    "large-store",
-    "pods",
-    "pods-alone",
-    "follow-etcd",
-    "follow-large",
-    "follow-standby",
-];
+/// The names that `manual` selects besides its group, to have all generated figures of the manual.
+const MANUAL: [&str; 4] = ["headline", "further", "costs", "cloud"];
 
 /// The selected measurements, in the order in which they run.
 pub struct Selection {
@@ -91,7 +84,7 @@ impl Selection {
 }
 
 fn is_known(name: &str, scenarios: &[Scenario]) -> bool {
-    matches!(name, "limits" | "headline" | "manual")
+    matches!(name, "limits" | "headline")
         || GROUPS.iter().any(|(group, _)| *group == name)
         || LoadKind::ALL.iter().any(|kind| kind.name() == name)
         || Row::all().iter().any(|row| row.name() == name)

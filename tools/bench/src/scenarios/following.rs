@@ -27,7 +27,7 @@ use crate::{measure, proc};
 const ETCD_RATE: u32 = 1000;
 const STANDBY_RATE: u32 = 10_000;
 /// Windows without and with a follower, in turn. The number is odd, so that a drift cancels out.
-const CPU_WINDOWS: usize = 5;
+const CPU_WINDOWS: usize = 3;
 /// Delay in each direction between the standby and its source.
 const DELAY: Duration = Duration::from_millis(70);
 const LARGE_VALUE_BYTES: u32 = 4 << 10;

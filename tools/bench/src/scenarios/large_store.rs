@@ -1,4 +1,4 @@
-//! Measures one member whose store is ten times Raft-KV's memory limit.
+//! Measures one member whose store is up to ten times Raft-KV's memory limit.
 //!
 //! The store is filled once, and each step continues with the store that the previous step left.
 
@@ -24,7 +24,7 @@ const PUT_CLIENTS: u32 = 256;
 const GET_CLIENTS: u32 = 64;
 const RESTARTS: usize = 3;
 /// Lower bounds of Raft-KV's `--memory-limit` and of etcd's `--quota-backend-bytes`.
-const MEMORY_LIMIT_BYTES_MIN: u64 = 512 << 20;
+const MEMORY_LIMIT_BYTES_MIN: u64 = 256 << 20;
 const ETCD_QUOTA_BYTES_MIN: u64 = 16 << 30;
 /// Time between two samples of a member's memory, metrics or directory.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -243,8 +243,8 @@ mod tests {
     use crate::settings::QUICK;
 
     #[test]
-    fn memory_limit_is_tenth_of_store_and_at_least_512_mib() {
-        for (gib, limit) in [(1, "512MiB"), (5, "512MiB"), (20, "2048MiB")] {
+    fn memory_limit_is_tenth_of_store_and_at_least_256_mib() {
+        for (gib, limit) in [(1, "256MiB"), (5, "512MiB"), (20, "2048MiB")] {
             let sizes = ScenarioSizes { large_store_keys: gib << 18, ..QUICK.scenarios };
             assert_eq!(flags(System::RaftKv, &sizes), [format!("--memory-limit={limit}")]);
         }

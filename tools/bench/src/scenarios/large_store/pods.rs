@@ -20,6 +20,9 @@ use crate::site::{Site, block_on};
 use crate::system::System;
 use crate::{interrupt, measure, pod, proc, report};
 
+/// Bounds of Raft-KV's `--memory-limit`.
+const MEMORY_LIMIT_BYTES_MIN: u64 = 512 << 20;
+const MEMORY_LIMIT_BYTES_MAX: u64 = 2 << 30;
 const PUTS_IN_FLIGHT: usize = 64;
 /// Puts between two lines of progress and two checks of the free space.
 const CHUNK_PUTS: u64 = 30_000;
@@ -40,7 +43,9 @@ pub fn title(sizes: &ScenarioSizes, members: &str) -> String {
 pub fn flags(system: System, sizes: &ScenarioSizes) -> Vec<String> {
     let quota = ETCD_QUOTA_BYTES_MIN.max(3 * sizes.pod_store_bytes);
     let mut flags = vec![format!("--quota-backend-bytes={quota}")];
-    flags.extend((system == System::RaftKv).then(|| "--memory-limit=2GiB".to_owned()));
+    // The current pods are half of the store, so they exceed the cache, which is a part of the limit.
+    let limit = (sizes.pod_store_bytes / 2).clamp(MEMORY_LIMIT_BYTES_MIN, MEMORY_LIMIT_BYTES_MAX);
+    flags.extend((system == System::RaftKv).then(|| format!("--memory-limit={limit}")));
     flags
 }
 
