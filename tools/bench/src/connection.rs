@@ -108,6 +108,9 @@ impl Connection {
         connection.frame(SETTINGS, 0, 0, &settings);
         let more = WINDOW_BYTES_MAX - WINDOW_BYTES_INITIAL;
         connection.frame(WINDOW_UPDATE, 0, 0, &more.to_be_bytes());
+        // With TLS, opening the stream has sent the preface, and etcd closes the connection unless the
+        // settings follow within 2 s.
+        connection.flush().await?;
         Ok(connection)
     }
 
@@ -349,6 +352,16 @@ mod tests {
         let endpoint = listener.local_addr().unwrap().to_string();
         std::thread::spawn(move || server::null_server::serve(listener));
         endpoint
+    }
+
+    #[test]
+    fn settings_are_sent_before_the_first_call() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let endpoint = listener.local_addr().unwrap().to_string();
+        crate::site::block_on(async { Connection::open(&endpoint).await.map(drop) }).unwrap();
+        let mut sent = Vec::new();
+        std::io::copy(&mut listener.accept().unwrap().0, &mut sent).unwrap();
+        assert_eq!(sent.strip_prefix(PREFACE).map(|frames| frames[3]), Some(SETTINGS));
     }
 
     #[test]
