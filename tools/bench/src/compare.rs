@@ -24,6 +24,8 @@ use crate::{interrupt, machine, measure, report};
 
 /// Most measurements of one row, the first included.
 const ATTEMPTS_MAX: usize = 3;
+/// Numbers of records in flight at which the bare log is measured.
+const BARE_LOG_IN_FLIGHT: [usize; 4] = [1, 16, 64, 256];
 /// Minimum number of rounds of a published figure.
 const PUBLISHED_ROUNDS_MIN: usize = 3;
 
@@ -36,6 +38,10 @@ pub fn run(options: &Compare) -> Result {
         return Err(Error(format!(
             "--write-docs needs the spread of each figure; use --rounds {PUBLISHED_ROUNDS_MIN} or more"
         )));
+    }
+    let unlisted = selection.scenarios.iter().find(|it| it.groups.is_empty());
+    if let Some(Scenario { name, .. }) = unlisted.filter(|_| options.write_docs) {
+        return Err(Error(format!("the manual has no table of {name}; omit --write-docs")));
     }
     let programs = Programs::find(options)?;
     let out = options.out.clone().unwrap_or(target()?.join("compare"));
@@ -51,33 +57,47 @@ pub fn run(options: &Compare) -> Result {
         println!("\n{}", report::docs::render(&findings, report::Extent::Summary));
     }
     println!("tables, plots and numbers are in {}", out.display());
-    let sections = scenarios::own_sections();
-    if options.write_docs
-        && (done.is_ok() || keep_finished(&mut findings, &selection, settings.rounds, &sections))
-    {
-        report::docs::write(findings, &sections)?;
+    if options.write_docs {
+        let sections = scenarios::own_sections();
+        let missing = keep_finished(&mut findings, &selection, settings.rounds);
+        // A section that several measurements share is written whole or not at all.
+        let is_usable = missing.iter().all(|name| sections.contains(name));
+        if is_usable {
+            report::docs::write(findings, &sections)?;
+        }
+        if !missing.is_empty() {
+            let unchanged = if is_usable { "their sections" } else { "the documents" };
+            let missing = missing.join(", ");
+            return Err(Error(format!("not finished: {missing}; {unchanged} are unchanged")));
+        }
     }
     done
 }
 
-/// Removes the scenarios that a failed or interrupted run did not finish. Returns whether the rest
-/// can be published, which it cannot if a missing measurement shares its section with others.
+/// Removes the scenarios that failed or were interrupted, and returns all unfinished measurements.
 fn keep_finished(
     findings: &mut Findings,
     selection: &Selection,
     rounds: usize,
-    own_sections: &[&str],
-) -> bool {
+) -> Vec<&'static str> {
+    let mut missing = Vec::new();
+    if selection.has_limits && findings.commits.len() < rounds * BARE_LOG_IN_FLIGHT.len() {
+        missing.push("limits");
+    }
+    if findings.rows.len() < rounds * selection.rows.len() {
+        missing.push("rows");
+    }
     for scenario in &selection.scenarios {
         let measured = findings.scenarios.iter().filter(|it| it.title == scenario.title);
-        if measured.filter(|it| it.found.iter().all(|(_, one)| one.is_ok())).count() < rounds {
-            if !own_sections.contains(&scenario.name) {
-                return false;
-            }
-            findings.scenarios.retain(|it| it.name != scenario.name);
+        let mut passed = measured.clone().flat_map(|it| &it.found).map(|(_, one)| one.is_ok());
+        let has_figures =
+            if scenario.is_required { passed.all(|it| it) } else { passed.any(|it| it) };
+        if measured.count() < rounds || !has_figures {
+            missing.push(scenario.name);
         }
     }
-    findings.rows.len() == rounds * selection.rows.len()
+    findings.scenarios.retain(|it| !missing.contains(&it.name));
+    missing
 }
 
 /// Runs part by part. If one fails, its error is printed and the others still run.
@@ -115,7 +135,7 @@ fn limits(testbed: &Testbed, settings: &Settings, findings: &mut Findings) -> Re
     for writers in [1, 3] {
         findings.syncs.push(disk::measure(testbed, writers, settings.limit_time)?);
     }
-    for in_flight in [1, 16, 64, 256] {
+    for in_flight in BARE_LOG_IN_FLIGHT {
         let found = bare_log_load::measure(testbed, in_flight, settings.limit_time)?;
         findings.commits.push(found);
     }
@@ -228,26 +248,30 @@ fn idle(clusters: &[Cluster], time: Duration) -> Result<Vec<(System, f64)>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::findings::Machine;
+    use crate::findings::{Machine, ScenarioResult};
     use crate::settings::QUICK;
 
-    /// Returns the published rounds of a run of two rounds that ended after `measured` of them.
-    fn published(only: &str, measured: usize) -> Option<Vec<&'static str>> {
+    /// Returns the unfinished measurements of a run of two rounds that ended after these outcomes.
+    fn missing(only: &str, outcomes: &[bool]) -> String {
         let only: Vec<_> = only.split(' ').map(str::to_owned).collect();
         let selection = Selection::new(&only, &QUICK).unwrap();
         let mut findings = Findings::new(false, Machine(Vec::new()));
-        for it in selection.scenarios.iter().flat_map(|it| [it, it]).take(measured) {
+        for (it, passed) in selection.scenarios.iter().flat_map(|it| [it, it]).zip(outcomes) {
+            let result = ScenarioResult { figures: Vec::new(), usage: Default::default() };
+            let found = vec![(System::Etcd, passed.then_some(result).ok_or_else(String::new))];
             let (name, title) = (it.name, it.title.clone());
-            findings.scenarios.push(ScenarioFindings { name, title, found: Vec::new() });
+            findings.scenarios.push(ScenarioFindings { name, title, found });
         }
-        keep_finished(&mut findings, &selection, 2, &scenarios::own_sections())
-            .then(|| findings.scenarios.iter().map(|it| it.name).collect())
+        let missing = keep_finished(&mut findings, &selection, 2);
+        assert!(findings.scenarios.iter().all(|it| !missing.contains(&it.name)));
+        missing.join(" ")
     }
 
     #[test]
-    fn interrupted_run_publishes_only_whole_sections() {
-        assert_eq!(published("failover pods", 3), Some(vec!["failover"; 2]));
-        assert_eq!(published("failover kubernetes", 3), None);
-        assert_eq!(published("put-1 pods", 2), None);
+    fn interrupted_and_failed_measurements_are_not_published() {
+        assert_eq!(missing("failover pods", &[true, true, true]), "pods");
+        assert_eq!(missing("failover pods", &[true, false, true, false]), "failover");
+        assert_eq!(missing("pods", &[false, false]), "pods");
+        assert_eq!(missing("limits put-1 pods", &[true, true]), "limits rows");
     }
 }
