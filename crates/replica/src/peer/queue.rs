@@ -59,7 +59,6 @@ pub struct PeerQueue {
     begun: Option<Begun>,
     /// The term of the appends that were queued last; the bulk lane holds none of another.
     append_term: Option<Term>,
-    dropped: u64,
     /// How many streams were taken into use that the node has not heard of.
     unheard: usize,
     limits: QueueLimits,
@@ -110,12 +109,12 @@ impl PeerQueue {
     /// proposed.
     pub fn push(&mut self, message: PeerMessage) -> Option<PeerMessage> {
         if self.stream.is_none() || self.unheard > 0 {
-            return self.drop_message(&message);
+            return message.refusal();
         }
         self.drop_outdated_appends(&message);
         if message.is_urgent() {
             if !self.urgent.has_room(&message, 0, self.limits.urgent_bytes_max) {
-                return self.drop_message(&message);
+                return message.refusal();
             }
             self.urgent.push(message);
             return None;
@@ -125,7 +124,7 @@ impl PeerQueue {
         }
         let begun = self.begun.as_ref().map_or(0, |begun| begun.rest.len());
         if !self.bulk.has_room(&message, begun, self.limits.bulk_bytes_max) {
-            return self.drop_message(&message);
+            return message.refusal();
         }
         self.append_term = AppendRange::of(&message).map(|range| range.term).or(self.append_term);
         self.bulk.push(message);
@@ -213,11 +212,6 @@ impl PeerQueue {
         self.take_piece()
     }
 
-    /// How many messages were dropped, copies not counted.
-    pub fn dropped(&self) -> u64 {
-        self.dropped
-    }
-
     /// Urgent messages, and behind them whole ones of the bulk lane as far as they fit.
     fn take_batch(&mut self) -> Vec<PeerMessage> {
         let mut batch = Vec::new();
@@ -247,11 +241,6 @@ impl PeerQueue {
         NextFrame::Part { bytes, rest }
     }
 
-    fn drop_message(&mut self, message: &PeerMessage) -> Option<PeerMessage> {
-        self.dropped += 1;
-        message.refusal()
-    }
-
     /// Drops an append that says nothing which the newest one in the lane does not say, but for the
     /// commit index, which that one takes over. If it has begun to leave, the next heartbeat tells.
     fn absorb_repeated_append(&mut self, message: &PeerMessage) -> bool {
@@ -275,10 +264,8 @@ impl PeerQueue {
         // These speak of a term that nobody may ever enter.
         let is_hypothetical = matches!(body, Body::PreVote { .. } | Body::PreVoteReply { .. });
         if !is_hypothetical && self.append_term.is_some_and(|queued| queued < *term) {
-            let before = self.bulk.messages.len();
             self.bulk.messages.retain(|queued| AppendRange::of(queued).is_none());
             self.bulk.bytes = self.bulk.messages.iter().map(PeerMessage::bytes).sum();
-            self.dropped += (before - self.bulk.messages.len()) as u64;
             self.append_term = None;
         }
     }

@@ -138,7 +138,6 @@ fn a_full_lane_drops_the_newest_and_the_other_lane_goes_on() {
     for round in 0..urgent + 3 {
         assert_eq!(queue.push(heartbeat(round)), None);
     }
-    assert_eq!(queue.dropped(), 1 + 3);
     let (whole, pieces) = drain(&mut queue);
     let rounds: Vec<_> = (0..urgent).map(heartbeat).collect();
     assert!(whole == rounds);
@@ -178,7 +177,6 @@ fn without_a_stream_nothing_waits() {
     let mut queue = PeerQueue::default();
     assert_eq!(queue.push(forward(7, 10)), Some(refused(7)));
     assert_eq!(queue.push(heartbeat(1)), None);
-    assert_eq!(queue.dropped(), 2);
     assert!(is_empty(&queue));
     assert_eq!(queue.next_frame(1, encode), NextFrame::Wait, "it may be taken into use yet");
 }
