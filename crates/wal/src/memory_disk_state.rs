@@ -42,8 +42,6 @@ pub enum SilentFault {
 /// Numbers of the things that were not synced when power was lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Loss {
-    /// Sectors of which the last written contents survived.
-    pub sectors_kept: usize,
     /// Sectors that went back to what they were.
     pub sectors_lost: usize,
     /// Creations, renames and removals that did not happen.
@@ -317,7 +315,7 @@ impl File {
                 let end = offset + before.len();
                 if keep() {
                     len = len.max(end);
-                    loss.sectors_kept += usize::from(settled.insert(offset));
+                    settled.insert(offset);
                 } else if !settled.contains(&offset) {
                     self.bytes[offset..end].copy_from_slice(before);
                     loss.sectors_lost += 1;
