@@ -55,7 +55,7 @@ pub use host::{
 pub use lead::{guard, lead};
 pub use operations::operate;
 pub use promotion::CUTTING_OVER;
-pub use relay::{is_fence_refusal, relay};
+pub use relay::relay;
 pub use source::{Kind, Source};
 pub use status::{CANNOT_RELAY, STALE_LAG, status};
 pub use succession::serve_fence;

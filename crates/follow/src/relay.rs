@@ -14,7 +14,7 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(50);
 const REFUSED_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns whether the source has refused a request because it is fenced. Nothing was applied.
-pub fn is_fence_refusal(status: &Status) -> bool {
+fn is_fence_refusal(status: &Status) -> bool {
     // Locks and elections pass the text on with another code.
     [texts::CORRUPT, texts::FENCED].iter().any(|text| status.message().contains(text))
 }

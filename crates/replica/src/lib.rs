@@ -135,7 +135,7 @@ pub use state::auth::{
     NAME_BYTES_MAX, Permission, ROOT, Rates, User,
 };
 pub use state::cluster::ClusterState;
-pub use state::cluster::alarms::{ALARMS_MAX, Alarm, AlarmCause, Alarms};
+pub use state::cluster::alarms::{Alarm, AlarmCause, Alarms};
 pub use state::cluster::following::succession::implied_generation;
 pub use state::cluster::following::{Following, SKIPPED_REVISIONS, takeover_skip};
 pub use state::cluster::members::{MEMBERS_MAX, Member, MemberRefusal, Members, NoPeer};

@@ -8,7 +8,7 @@ use store::Command;
 use wire::log::{self as pb, AlarmChange};
 
 /// Maximum number of alarms after which an operator can raise no more. Operators may name any id.
-pub const ALARMS_MAX: usize = 256;
+const ALARMS_MAX: usize = 256;
 
 /// The reason for an alarm. The numbers are stored, and never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
