@@ -17,9 +17,9 @@ use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, connect};
 use crate::support::kv::{Connection, all_rpcs, put_request};
 use crate::support::pki::{Ca, fields, secured, start};
 use crate::support::store::until;
+use crate::support::teams::{PASSWORD, login};
 use crate::support::{block_on, distant};
 
-const PASSWORD: &str = "correct-horse";
 const DENIED: &str = "etcdserver: permission denied";
 const NO_USER: &str = "etcdserver: user name is empty";
 const INVALID: &str = "etcdserver: invalid auth token";
@@ -56,11 +56,6 @@ async fn cluster(size: usize, flags: &[&str]) -> (Cluster, Client) {
 fn root_of(cluster: &Cluster) -> Client {
     let options = Options::default().user("root", PASSWORD).request_timeout(START_LIMIT);
     Client::with_options(cluster.endpoints(), options).unwrap()
-}
-
-async fn login(member: &Member, name: &str) -> Connection {
-    let connection = connect(member);
-    connection.with_token(&connection.login(name, PASSWORD).await.unwrap())
 }
 
 /// Returns `ok`, or the text of the error.
