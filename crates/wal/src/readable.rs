@@ -102,6 +102,8 @@ pub fn last_readable<D: Disk>(disk: &D) -> Result<EntryId, WalError> {
 pub struct ReadableBatch {
     /// The commit index that was recorded with it.
     pub commit: u64,
+    /// The index of its first entry.
+    pub first_index: u64,
     /// The last entry of the batch.
     pub last: EntryId,
     /// The intact entries of the requested kind.
@@ -124,7 +126,8 @@ pub fn visit_readable_batches<D: Disk>(
             let Some(row) = batch.rows.iter().flatten().last() else { continue };
             let last = EntryId { term: row.term, index: batch.head.last_index() };
             let entries = segment.entries(&batch).flatten().filter(|entry| entry.kind == kind);
-            visit(ReadableBatch { commit: batch.head.commit, last, entries: entries.collect() });
+            let Head { commit, first_index, .. } = batch.head;
+            visit(ReadableBatch { commit, first_index, last, entries: entries.collect() });
         }
     }
     Ok(())

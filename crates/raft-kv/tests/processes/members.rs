@@ -5,6 +5,7 @@ mod changes;
 mod discovery;
 mod draining;
 mod first_start;
+mod histories;
 mod joining;
 mod members_file;
 mod moving;

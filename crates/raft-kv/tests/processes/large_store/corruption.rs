@@ -192,10 +192,7 @@ fn recovery_advises_no_normal_start_if_only_a_copy_has_the_value() {
         let mut cluster = start_with_files(1, data).await;
         let (member, copy) = (&mut cluster.members[0], tempfile::tempdir().unwrap());
         member.terminate();
-        let mut command = std::process::Command::new("cp");
-        assert!(
-            command.arg("-aT").arg(member.data_dir()).arg(copy.path()).status().unwrap().success()
-        );
+        member.copy_data_dir(copy.path());
         member.start();
         wait_until_member_serves(member).await;
         put(&cluster, "later 1").await;

@@ -141,9 +141,8 @@ fn forced_new_cluster_is_refused_beside_a_replacement_that_its_copy_does_not_kno
     block_on(async {
         let mut cluster = with_key(3).await;
         cluster.members[1..].iter_mut().for_each(Member::kill);
-        let (data, copy) = (cluster.members[2].data_dir(), cluster.members[2].folder.join("copy"));
-        let copied = std::process::Command::new("cp").arg("-a").args([&data, &copy]).status();
-        assert!(copied.unwrap().success());
+        let copy = cluster.members[2].folder.join("copy");
+        cluster.members[2].copy_data_dir(&copy);
         cluster.members[2].start();
         std::fs::remove_dir_all(cluster.members[1].data_dir()).unwrap();
         let join = format!("--join={}", cluster.members[0].peer_url());

@@ -124,6 +124,12 @@ impl Member {
         self.folder.join("data")
     }
 
+    /// Copies the data directory of a stopped member.
+    pub fn copy_data_dir(&self, to: &Path) {
+        let copied = Command::new("cp").arg("-aT").arg(self.data_dir()).arg(to).status();
+        assert!(copied.unwrap().success());
+    }
+
     /// Returns the directory of the log, in either layout.
     pub fn files_dir(&self) -> PathBuf {
         server::DataDir::locate(&self.data_dir()).unwrap().files

@@ -2,7 +2,7 @@
 
 use crate::checkpoint::files::pieces::Candidate;
 use crate::disk::storage::{StorageError, of_checkpoints};
-use raft::{EntryKind, Index, Lineage, Mark};
+use raft::{EntryKind, Index, Lineage, LogBase, Mark};
 use std::collections::BTreeMap;
 use wal::{Disk, WalError};
 
@@ -37,8 +37,12 @@ pub struct Marks {
     committed: CommittedMark,
     /// For each term, an index at which its mark is in force, and that mark.
     by_term: BTreeMap<u64, (u64, Mark)>,
-    /// The lineage and the last index of each checkpoint.
-    checkpoints: Vec<(Lineage, Index)>,
+    /// For each term, the first and the last of its entries that are known to be committed.
+    committed_terms: BTreeMap<u64, (u64, u64)>,
+    /// Whether the log has the entry at index 1.
+    has_first_entry: bool,
+    /// The end of each checkpoint, oldest first.
+    checkpoints: Vec<LogBase>,
 }
 
 impl Marks {
@@ -55,17 +59,30 @@ impl Marks {
     /// Returns whether two directories are known to have different histories, so that the positions
     /// of their logs cannot be compared.
     pub fn contradict(&self, other: &Marks) -> bool {
-        let lacks_committed = |one: &Marks, other: &Marks| {
-            let mut checkpoints = one.checkpoints.iter();
-            checkpoints.any(|(lineage, last)| other.committed.is_contradicted_by(lineage, *last))
-        };
+        let names = [self, other].map(|it| it.checkpoints.last().map_or(0, |base| base.history));
         // Within one history, a term has one leader.
         let has_other_leader = |(term, (_, mark)): (&u64, &(u64, Mark))| {
             other.by_term.get(term).is_some_and(|(_, other)| other != mark)
         };
-        self.by_term.iter().any(has_other_leader)
-            || lacks_committed(self, other)
-            || lacks_committed(other, self)
+        names[0] != names[1] && !names.contains(&0)
+            || self.by_term.iter().any(has_other_leader)
+            || self.replaces_entries_of(other)
+            || other.replaces_entries_of(self)
+    }
+
+    /// Returns whether this directory has committed something else in the place of the other's entries.
+    /// A directory without a readable checkpoint does not name its history, so it needs these signs.
+    fn replaces_entries_of(&self, other: &Marks) -> bool {
+        // Only a restore writes a checkpoint in the place of the first entry.
+        let is_foreign = |LogBase { position, lineage, .. }: &LogBase| {
+            other.committed.is_contradicted_by(lineage, position.index)
+                || position.index == Index(1) && other.has_first_entry
+        };
+        // Within one history, the terms of committed entries never fall.
+        let has_higher_term = |(term, (first, _)): (&u64, &(u64, u64))| {
+            other.committed_terms.range(..term).any(|(_, (_, last))| last >= first)
+        };
+        self.checkpoints.iter().any(is_foreign) || self.committed_terms.iter().any(has_higher_term)
     }
 
     /// A corrupt batch may hide a mark. So a mark counts only for the entries of its own term.
@@ -76,24 +93,35 @@ impl Marks {
                 committed = CommittedMark { index, mark: Some(mark) };
             }
         };
+        let mut committed_terms = BTreeMap::new();
+        let mut note_term = |term: u64, first: u64, last: u64| {
+            let known = committed_terms.entry(term).or_insert((first, last));
+            *known = (first.min(known.0), last.max(known.1));
+        };
         for Candidate { base, .. } in checkpoints {
+            note_term(base.position.term.0, base.position.index.0, base.position.index.0);
             if let Some(mark) = base.lineage.at(base.position.index) {
                 by_term.insert(base.position.term.0, (base.position.index.0, mark));
                 note(base.position.index, mark);
             }
         }
+        let mut has_first_entry = false;
         wal::visit_readable_batches(disk, EntryKind::Noop.number(), &mut |batch| {
+            has_first_entry |= batch.first_index == 1;
             for entry in batch.entries {
                 let mark = Mark::decode(&entry.payload);
                 by_term.extend(mark.map(|mark| (entry.id.term, (entry.id.index, mark))));
             }
             let index = batch.commit.min(batch.last.index);
-            match by_term.get(&batch.last.term) {
-                Some(&(from, mark)) if from <= index => note(Index(index), mark),
-                _ => {}
+            if let Some(&(from, mark)) = by_term.get(&batch.last.term)
+                && from <= index
+            {
+                note(Index(index), mark);
+                note_term(batch.last.term, from, index);
             }
         })?;
-        let bases = checkpoints.iter().map(|it| (it.base.lineage.clone(), it.base.position.index));
-        Ok(Marks { committed, by_term, checkpoints: bases.collect() })
+        let mut checkpoints = Vec::from_iter(checkpoints.iter().map(|it| it.base.clone()));
+        checkpoints.sort_by_key(|base| base.position);
+        Ok(Marks { committed, by_term, committed_terms, has_first_entry, checkpoints })
     }
 }

@@ -1,0 +1,55 @@
+//! `recover` compares no directories of different histories, although their ids are equal.
+
+use std::path::Path;
+
+use crate::support::block_on;
+use crate::support::cluster::{Cluster, Kind};
+use crate::support::command::{Run as _, assert_prints, client, put, raft_kv, run, stdout};
+
+#[test]
+fn recovery_refuses_the_directory_of_a_trial_restore() {
+    block_on(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let [file, live] = ["snapshot.db", "live"].map(|name| cluster.folder().join(name));
+        stdout(client(&cluster, &format!("snapshot save {}", file.display())).await);
+        put(&cluster, "later 1").await;
+        let member = &mut cluster.members[0];
+        let trial = member.data_dir();
+        member.terminate();
+        std::fs::rename(&trial, &live).unwrap();
+        raft_kv("snapshot restore").arg(&file).args(member.restore_flags()).succeeds();
+        assert_refused(&live, &trial).await;
+        write_and_stop(&mut cluster).await;
+        assert_refused(&live, &trial).await;
+    });
+}
+
+#[test]
+fn recovery_refuses_the_directory_of_a_trial_recovery() {
+    block_on(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let [trial, second] = ["trial", "second"].map(|name| cluster.folder().join(name));
+        cluster.members[0].terminate();
+        for copy in [&trial, &second] {
+            cluster.members[0].copy_data_dir(copy);
+            raft_kv("recover --new-cluster").arg(copy).succeeds();
+        }
+        assert_refused(&trial, &second).await;
+        write_and_stop(&mut cluster).await;
+        assert_refused(&cluster.members[0].data_dir(), &trial).await;
+    });
+}
+
+async fn write_and_stop(cluster: &mut Cluster) {
+    cluster.members[0].start();
+    cluster.wait_until_serving().await;
+    put(cluster, "own 1").await;
+    cluster.members[0].terminate();
+}
+
+async fn assert_refused(one: &Path, other: &Path) {
+    for (first, second) in [(one, other), (other, one)] {
+        let words = format!("recover --new-cluster {} {}", first.display(), second.display());
+        assert_prints(&run(&[], &words).await, false, &["different histories"]);
+    }
+}
