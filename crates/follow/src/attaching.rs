@@ -184,7 +184,8 @@ async fn is_successor(
     source: &Source<impl Connection>,
     state: &State,
 ) -> Result<bool, Error> {
-    if source.kind != Kind::RaftKv {
+    // After a difference, equal revision numbers may stand for other writes.
+    if source.kind != Kind::RaftKv || !state.following().difference.is_empty() {
         return Ok(false);
     }
     let (status, revision) = (source.follow_status().await?, state.store.revision().0);

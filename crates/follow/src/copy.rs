@@ -7,11 +7,13 @@ use crate::batches::{Batch, copied};
 use crate::comparison::{Absent, Compared, KeySet, compare};
 use crate::download::Download;
 use crate::error::Error;
-use crate::host::{Host, Member, Progress};
-use crate::positions::{Reading, users_show_restore};
+use crate::host::{Host, Member, Progress, State};
+use crate::positions::{Reading, require_protection, users_show_restore};
 use crate::settings;
 use crate::source::Source;
+use replica::Auth;
 use snapshot::Reader;
+use tracing::warn;
 use wire::log::{CopiedSettings, CopiedVersion};
 
 /// Copies everything that the store lacks. The `reading` is from before the call.
@@ -19,9 +21,15 @@ pub(crate) async fn copy<H: Host>(
     host: &H,
     source: &Source<H::Connection>,
     session: u64,
-    reading: Reading,
+    reading: &Reading,
     progress: Progress<'_>,
 ) -> Result<(), Error> {
+    // Before the download too, which each retry would repeat.
+    if reading.shows_restore(&host.state())
+        && let Some((_, is_enabled)) = source.auth_version().await?
+    {
+        require_protection(&host.state(), is_enabled)?;
+    }
     let mut snapshot = Download::begin(source).await?.finish(host, progress).await?;
     let state = host.state();
     let (revision, compacted) = (state.store.revision().0, snapshot.compacted);
@@ -32,11 +40,12 @@ pub(crate) async fn copy<H: Host>(
     let is_restored = bump_revision > revision
         || users_show_restore(&snapshot.auth, &state)
         || Reading::take(source).await?.shows_restore(&state);
-    let has_had_copy = state.following().partial.is_none_or(|it| it.whole_revision > 0);
-    if let Some(kept) = kept.as_mut().filter(|_| is_restored && has_had_copy)
-        && let Some(key) = Absent::new(kept, state.store.clone(), 0).next().await.first()
-    {
-        return Err(Error::of_key(key, revision, "is missing at the restored source"));
+    let whole_revision = state.following().partial.map_or(revision, |it| it.whole_revision);
+    if whole_revision > 0 && is_restored {
+        require_no_loss(&state, kept.as_mut(), &snapshot.auth).await?;
+    } else if whole_revision > 0 && kept.is_some() {
+        // If a restore has left no sign, the operator needs this revision to undelete keys.
+        warn!(after_revision = whole_revision, "skipping changes that the source has compacted");
     }
     // The users come first, so that no key is ever here without its protection.
     let users = settings::changed_users(host, &snapshot.auth)?;
@@ -61,6 +70,21 @@ pub(crate) async fn copy<H: Host>(
     copying.append(host, i64::MAX, None).await?;
     copying.batch.message.bump_revision = copying.bump_revision;
     copying.batch.commit(host, true).await
+}
+
+/// Fails if the copy of a restored source would remove a key, or the protection of the keys.
+async fn require_no_loss(
+    state: &State,
+    kept: Option<&mut KeySet>,
+    users: &Auth,
+) -> Result<(), Error> {
+    if let Some(kept) = kept
+        && let Some(key) = Absent::new(kept, state.store.clone(), 0).next().await.first()
+    {
+        let finding = "is missing or replaced at the restored source";
+        return Err(Error::of_key(key, state.store.revision().0, finding));
+    }
+    require_protection(state, users.is_enabled())
 }
 
 struct Copying<'a, S> {

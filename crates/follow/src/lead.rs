@@ -140,7 +140,7 @@ async fn session<H: Host>(
         if needs_copy {
             info!(source = format_args!("{:x}", source.cluster), revision, "copying the source");
             attempts.copying_since = Some(Instant::now());
-            copy(host, &source, session, reading, progress).await?;
+            copy(host, &source, session, &reading, progress).await?;
             (attempts.needs_copy, attempts.copying_since) = (false, None);
         }
         stay_current(host, &source, &spool, (session, reading), needs_copy).await

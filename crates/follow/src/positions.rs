@@ -1,15 +1,18 @@
-//! Recognizes a restore of the source by its Raft term and index, and by its auth revision.
+//! Recognizes a restore of the source by the position of its Raft log, and by its auth revision.
 //!
 //! Once a restored source has compacted the revisions that it has reused, its keys no longer show the
 //! restore. Its log does:
 //!
-//! - Raft-KV continues at a term that is the Unix time in milliseconds, so the term jumps.
+//! - Raft-KV has another leader's mark at the recorded index, also after a wipe or a start from stale
+//!   copies. If it has no mark there, its term decides, which a restore sets to the Unix time in
+//!   milliseconds.
 //! - etcd begins a new log, so its term falls, or it has too few entries for its revisions.
 
 use crate::error::Error;
 use crate::host::{Connection, Member, State, commit};
 use crate::source::{Kind, Source, implemented};
-use proto::etcdserverpb::StatusResponse;
+use proto::etcdserverpb::{ResponseHeader, StatusResponse};
+use proto::follow::Mark;
 use replica::Auth;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -24,46 +27,46 @@ const ELECTED_TERMS_MAX: u64 = 1000;
 const READING_PAUSE: Duration = Duration::from_secs(1);
 
 /// The position of the source at one time.
-#[derive(Clone, Copy)]
 pub(crate) struct Reading {
     kind: Kind,
     position: SourcePosition,
-    /// A revision that is not above the one at the position's index; 0 without an index.
+    /// A revision that is not above the one at the position's index. It is 0 for a Raft-KV, whose
+    /// entries as a standby may have many revisions each.
     revision_min: i64,
+    /// The newest marks of a Raft-KV, oldest first.
+    marks: Vec<Mark>,
 }
 
 impl Reading {
     pub(crate) async fn take(source: &Source<impl Connection>) -> Result<Reading, Error> {
-        // The index of a Raft-KV proves nothing, because a standby copies many revisions in one entry.
-        let status = match source.kind {
-            Kind::RaftKv => None,
+        let ((index, marks), revision_min) = match source.kind {
+            Kind::RaftKv => (source.marks().await?, 0),
             Kind::Etcd | Kind::OldRaftKv => {
                 let status = source.call("/etcdserverpb.Maintenance/Status", ()).await;
-                implemented(status).map_err(Error::of_source)?
+                let StatusResponse { header, raft_index, .. } =
+                    implemented(status).map_err(Error::of_source)?.unwrap_or_default();
+                ((raft_index, Vec::new()), header.unwrap_or_default().revision)
             }
         };
-        let StatusResponse { header, raft_index: index, .. } = status.unwrap_or_default();
         // After the index, so that the revision includes all entries up to it.
-        let current = source.header().await?;
-        Ok(Reading {
-            kind: source.kind,
-            position: SourcePosition { term: current.raft_term, index, revision: current.revision },
-            revision_min: header.unwrap_or_default().revision,
-        })
+        let ResponseHeader { raft_term: term, revision, .. } = source.header().await?;
+        let mark = marks.last().map_or(0, |mark| mark.number);
+        let position = SourcePosition { term, index, revision, mark };
+        Ok(Reading { kind: source.kind, position, revision_min, marks })
     }
 
     /// Returns whether the source was restored after the position in a state from before the reading.
     pub(crate) fn shows_restore(&self, state: &State) -> bool {
         // Without a recorded position, the log must still have an entry for each later revision.
         let (term, revision) = (self.position.term, state.store.revision().0);
-        let unknown = SourcePosition { term, index: 0, revision };
+        let unknown = SourcePosition { term, revision, ..SourcePosition::default() };
         !self.continues(state.following().source_position.unwrap_or(unknown))
     }
 
     /// Records the position, unless only the index has changed, as it does at each poll of etcd.
     pub(crate) async fn record(&self, member: &impl Member, session: u64) -> Result<(), Error> {
         let (state, position) = (member.state(), Some(self.position));
-        let brief = |it: SourcePosition| (it.term, it.revision);
+        let brief = |it: SourcePosition| (it.term, it.mark, it.revision);
         let is_due = state.can_switch_over()
             && state.following().source_position.map(brief) != position.map(brief);
         drop(state);
@@ -94,11 +97,15 @@ impl Reading {
     }
 
     fn continues(&self, earlier: SourcePosition) -> bool {
-        let SourcePosition { term, index, revision } = self.position;
+        let SourcePosition { term, index, revision, .. } = self.position;
         let terms_max = if self.kind == Kind::Etcd { u64::MAX } else { ELECTED_TERMS_MAX };
+        let is_same_log = match self.marks.iter().rfind(|mark| mark.index <= earlier.index) {
+            Some(mark) if earlier.mark != 0 => mark.number == earlier.mark,
+            _ => term.checked_sub(earlier.term).is_some_and(|terms| terms <= terms_max),
+        };
         // Each revision needs an entry. A member that lags has no new revisions.
         let revisions = self.revision_min.saturating_sub(earlier.revision).max(0).unsigned_abs();
-        term.checked_sub(earlier.term).is_some_and(|terms| terms <= terms_max)
+        is_same_log
             && revision >= earlier.revision
             && revisions <= index.saturating_sub(earlier.index)
     }
@@ -112,4 +119,16 @@ pub(crate) fn users_show_restore(users: &Auth, state: &State) -> bool {
     let are_copied =
         state.following().source_position.is_some() && !own.has_new_history_since(users);
     users.has_new_history_since(own) || are_copied && users.revision() < own.revision()
+}
+
+/// Fails if the users of a restored source would turn off the authentication of a whole copy.
+pub(crate) fn require_protection(state: &State, is_enabled_there: bool) -> Result<(), Error> {
+    let has_had_copy = state.following().partial.is_none_or(|it| it.whole_revision > 0);
+    if has_had_copy && state.cluster.auth.is_enabled() && !is_enabled_there {
+        return Err(Error::obstacle(
+            "the restored source has no authentication; enable it there, or run `raft-kv follow \
+             restart` to turn it off here too",
+        ));
+    }
+    Ok(())
 }

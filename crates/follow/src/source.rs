@@ -8,7 +8,7 @@ use prost::Message;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{self as pb, AlarmType};
-use proto::follow::{FenceRequestV2, StatusRequest, StatusResponse};
+use proto::follow::{FenceRequestV2, Mark, StatusRequest, StatusResponse};
 use std::time::Duration;
 use tokio::time::timeout;
 use tonic::{Code, Status};
@@ -17,6 +17,7 @@ use tonic::{Code, Status};
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
+const STATUS: &str = "/raftkv.follow.v1.Follow/Status";
 const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
 
 /// The program that the source runs.
@@ -144,7 +145,15 @@ impl<C: Connection> Source<C> {
     }
 
     pub(crate) async fn status_call(&self) -> Result<StatusResponse, Status> {
-        self.call("/raftkv.follow.v1.Follow/Status", StatusRequest::default()).await
+        self.call(STATUS, StatusRequest::default()).await
+    }
+
+    /// Returns a Raft-KV's committed index and its newest marks. Release 0.2.0 reports neither.
+    pub(crate) async fn marks(&self) -> Result<(u64, Vec<Mark>), Error> {
+        let mut request = StatusRequest::default();
+        request.with_marks = true;
+        let status: StatusResponse = self.call(STATUS, request).await.map_err(Error::of_source)?;
+        Ok((status.committed_index, status.marks))
     }
 
     /// Returns the source's members.

@@ -5,6 +5,7 @@ use crate::download::Download;
 use crate::error::Error;
 use crate::host::{Host, Progress, State, report};
 use crate::operations::{catch_up_with, connect_following};
+use crate::positions::{Reading, require_protection, users_show_restore};
 use crate::settings;
 use crate::source::Source;
 use replica::Auth;
@@ -47,6 +48,12 @@ pub(crate) async fn verify_with<H: Host>(
         let _ = report(host, now.session, Finding::Difference(text.clone())).await;
     }
     let revision = compared?.revision;
+    if let Err(obstacle) = require_protection(&state, snapshot.auth.is_enabled())
+        && (users_show_restore(&snapshot.auth, &state)
+            || Reading::take(source).await?.shows_restore(&state))
+    {
+        return Err(obstacle);
+    }
     drop(state);
     progress("comparing the leases and users", 0, 0);
     // These make no event, so a difference is only a delay, and is corrected. Later users stay.

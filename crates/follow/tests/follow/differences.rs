@@ -126,6 +126,8 @@ fn wiped_source_with_the_same_term_deletes_no_key_or_user() {
         world.rules.borrow_mut().expects_difference = true;
         world.source.borrow_mut().restore(empty, no_users);
         world.source.borrow_mut().term = term;
+        // As release 0.2.0, so that only the users show the wipe.
+        world.source.borrow_mut().marks.clear();
         world.source_changed.notify_waiters();
         ["new"; 4].into_iter().for_each(put);
         world.compact_source(0);
@@ -135,6 +137,36 @@ fn wiped_source_with_the_same_term_deletes_no_key_or_user() {
         assert!(own.auth.to_etcd() == users);
         assert!(own.following.difference.contains("restored source"));
     });
+}
+
+#[test]
+fn marks_outrank_the_term_as_the_sign_of_a_restore() {
+    let cases =
+        [(Some(true), 5000, false), (Some(false), 0, true), (None, 5000, true), (None, 1, false)];
+    for (has_same_mark, terms, is_restore) in cases {
+        run(0, Release::RaftKv, &mut Reached::default(), async |world| {
+            world.command_source(Command::Put(world.put("gone".into())));
+            world.start_follower();
+            world.until_current().await;
+            world.rules.borrow_mut().expects_difference = is_restore;
+            world.inject(Fault::SourceRestart, 2000);
+            sleep(ms(1000)).await;
+            world.source.borrow_mut().term += terms;
+            match has_same_mark {
+                Some(true) => {}
+                Some(false) => world.source.borrow_mut().marks[0].1 = u64::MAX,
+                None => world.source.borrow_mut().marks.clear(),
+            }
+            let delete = DeleteRange { key: "gone".into(), ..DeleteRange::default() };
+            world.command_source(Command::DeleteRange(delete));
+            put_some(world, 3);
+            world.compact_source(0);
+            sleep(ms(20_000)).await;
+            let own = world.follower().committed.borrow();
+            let is_kept = keys(own.store.as_view(), 0).iter().any(|it| it.key == "gone");
+            assert_eq!(is_kept, is_restore, "{has_same_mark:?}, {terms} terms");
+        });
+    }
 }
 
 #[test]

@@ -103,8 +103,7 @@ impl World {
                 members[(old + 1 + self.below(2) as usize) % MEMBERS].set_leads(true);
             }
             Fault::SourceRestart => {
-                self.source.borrow_mut().term += 1;
-                self.source.borrow_mut().starts += 1;
+                self.source.borrow_mut().restart();
                 members.iter().for_each(|it| it.partition.set(end));
             }
             Fault::SourceLag(member) => self.source.borrow_mut().lag(member, end),

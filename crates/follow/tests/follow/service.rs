@@ -8,7 +8,7 @@ use follow::{Host as _, Member as _};
 use prost::Message;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{self as pb, AlarmType};
-use proto::follow::{FenceRequestV2, State, StatusResponse};
+use proto::follow::{FenceRequestV2, Mark, State, StatusResponse};
 use proto::mvccpb;
 use replica::Auth;
 use std::sync::Arc;
@@ -130,6 +130,12 @@ impl Source {
         let mut status = StatusResponse::default();
         status.set_state(if fences.is_empty() { State::Primary } else { State::Fenced });
         (status.cluster_id, status.fences) = (self.cluster_id, fences);
+        status.committed_index = self.index;
+        for numbers in &self.marks {
+            let mut mark = Mark::default();
+            (mark.index, mark.number) = *numbers;
+            status.marks.push(mark);
+        }
         status.encode_to_vec()
     }
 }

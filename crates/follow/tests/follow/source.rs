@@ -45,7 +45,9 @@ pub struct Source {
     pub restorations: u64,
     /// The Raft term, and the index of the last entry.
     pub term: u64,
-    index: u64,
+    pub index: u64,
+    /// The first index and the mark of each leader of a Raft-KV.
+    pub marks: Vec<(u64, u64)>,
     /// The member ids of etcd's CORRUPT alarms.
     alarms: BTreeSet<u64>,
     /// The state at which each member has paused, and the time at which it catches up.
@@ -64,6 +66,7 @@ impl Source {
             restorations: 0,
             term: FIRST_POSITION.0,
             index: FIRST_POSITION.1,
+            marks: vec![(1, 1)],
             alarms: BTreeSet::new(),
             lags: Default::default(),
         }
@@ -101,6 +104,16 @@ impl Source {
         }
     }
 
+    /// Ends all streams, and elects a leader.
+    pub fn restart(&mut self) {
+        self.term += 1;
+        self.starts += 1;
+        if self.release == Release::RaftKv {
+            self.index += 1;
+            self.marks.push((self.index, self.starts + 1));
+        }
+    }
+
     /// Replaces the data, as a restore from a snapshot does.
     pub fn restore(&mut self, store: Store, auth: Arc<Auth>) {
         (self.past, self.past_users) = (store.copy(), vec![Arc::clone(&auth)]);
@@ -110,6 +123,7 @@ impl Source {
         self.starts += 1;
         self.restorations += 1;
         (self.term, self.index) = FIRST_POSITION;
+        self.marks = vec![(1, self.starts + 1)];
         if self.release == Release::RaftKv {
             self.term += RESTORE_TERMS * self.restorations;
         }

@@ -6,6 +6,7 @@ mod connections;
 mod etcd_releases;
 mod from_etcd;
 mod logins;
+mod lost_writes;
 mod promotion_checks;
 mod proxy;
 mod relay;

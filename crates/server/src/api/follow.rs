@@ -16,7 +16,10 @@ use tonic::Status;
 pub(super) const RPCS: &[Rpc] = &[
     Rpc::unary("Status", Rule::Admin, &["raftkv/follow/status"], |service, _, message, call| {
         let service = Arc::clone(service);
-        call.answer_in_task(message, |_: pb::StatusRequest| async move {
+        call.answer_in_task(message, move |request: pb::StatusRequest| async move {
+            if request.with_marks {
+                return service.follow_status_with_marks().await;
+            }
             // A follower relies on the fences that this shows. Without a quorum no write is served.
             service.catch_up().await;
             Ok(service.follow_status())
@@ -43,6 +46,19 @@ impl Shared {
     /// Describes the state of following at this member.
     pub(super) fn follow_status(&self) -> pb::StatusResponse {
         follow::status(&self.follow_host())
+    }
+
+    /// The marks of a member that lags would look like those of another history.
+    async fn follow_status_with_marks(&self) -> Result<pb::StatusResponse, Status> {
+        self.read_barrier().await?;
+        let (mut status, state) = (self.follow_status(), self.published.load());
+        status.committed_index = state.status.commit.0;
+        for (index, number) in state.logs.lineage.up_to(state.status.commit).marks() {
+            let mut mark = pb::Mark::default();
+            (mark.index, mark.number) = (index.0, number.0.get());
+            status.marks.push(mark);
+        }
+        Ok(status)
     }
 
     /// Returns the reason why a cluster that follows another lacks recent writes, if there is one.

@@ -425,12 +425,15 @@ pub mod following {
 pub struct SourcePosition {
     #[prost(uint64, tag = "1")]
     pub term: u64,
-    /// A committed index; 0 if the source's kind needs none.
+    /// A committed index; 0 if the source reports none.
     #[prost(uint64, tag = "2")]
     pub index: u64,
     /// A revision that is not below the one at that index.
     #[prost(int64, tag = "3")]
     pub revision: i64,
+    /// The mark of a Raft-KV that is in force at that index; 0 if it is unknown.
+    #[prost(fixed64, tag = "4")]
+    pub mark: u64,
 }
 /// A cluster that may accept writes beside this one.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -2,7 +2,7 @@
 
 use raft_kv_client::{Code, Get, Put, Watch};
 
-use super::{browses, restore};
+use super::browses;
 use crate::support::block_on;
 use crate::support::cluster::Kind;
 use crate::support::command::{assert_prints, run, stdout};
@@ -148,10 +148,9 @@ fn standby_copies_again_after_the_source_has_compacted_past_it() {
 fn source_with_other_data_breaks_following_and_keeps_the_copy() {
     block_on(async {
         let mut source = source().await;
-        let (data, copy) = (source.cluster.members[0].data_dir(), source.path("earlier"));
+        let copy = source.path("earlier");
         source.kill();
-        let copied = std::process::Command::new("cp").arg("-a").arg(&data).arg(&copy).status();
-        assert!(copied.unwrap().success());
+        source.cluster.members[0].copy_data_dir(copy.as_ref());
         source.start();
         source.succeeds("put key-a copied").await;
         let mut standby = source.start_follower(1, &[]).await;
@@ -175,28 +174,6 @@ fn source_with_other_data_breaks_following_and_keeps_the_copy() {
 #[test]
 fn source_that_is_restored_with_a_raised_revision_deletes_no_key_of_the_copy() {
     block_on(check_raised_revision(None));
-}
-
-#[test]
-fn source_that_reuses_and_compacts_lost_revisions_deletes_no_key_of_the_copy() {
-    block_on(async {
-        let mut source = source().await;
-        let file = source.path("earlier.db");
-        source.succeeds("put key-a first").await;
-        stdout(source.run(&format!("snapshot save {file}")).await);
-        source.succeeds("put key-lost kept").await;
-        let mut standby = source.start_follower(1, &[]).await;
-        standby.kill();
-        restore(&mut source, &file);
-        source.start();
-        let root = source.client("root");
-        for _ in 0..3 {
-            root.compact(put(&root, "key-b", "1").await, true).await.unwrap();
-        }
-        standby.start();
-        standby.until_state("broken").await;
-        assert_prints(&standby.run("get key-lost --consistency=s").await, true, &["kept"]);
-    });
 }
 
 #[test]

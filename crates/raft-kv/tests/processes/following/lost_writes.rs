@@ -1,0 +1,102 @@
+//! A source loses writes while its standby is down, and then compacts the revisions that it reuses.
+
+use super::restore;
+use crate::support::block_on;
+use crate::support::cluster::Kind;
+use crate::support::command::{assert_prints, stdout};
+use crate::support::site::{Site, put};
+use crate::support::store::until;
+
+#[test]
+fn wiped_source_with_the_same_users_deletes_no_key() {
+    block_on(async {
+        let mut source = Site::source(Kind::RaftKv, 1, None).await;
+        standby_after(&mut source, async |source| {
+            std::fs::remove_dir_all(source.cluster.members[0].data_dir()).unwrap();
+            source.start();
+            source.enable_users().await;
+        })
+        .await;
+    });
+}
+
+#[test]
+fn source_that_starts_from_a_stale_copy_deletes_no_key() {
+    block_on(async {
+        let mut source = Site::source(Kind::RaftKv, 1, None).await;
+        let (data, copy) = (source.cluster.members[0].data_dir(), source.path("stale"));
+        source.kill();
+        source.cluster.members[0].copy_data_dir(copy.as_ref());
+        source.start();
+        standby_after(&mut source, async |source| {
+            std::fs::remove_dir_all(&data).unwrap();
+            std::fs::rename(&copy, &data).unwrap();
+            source.start();
+        })
+        .await;
+    });
+}
+
+#[test]
+fn restored_source_and_its_successor_delete_no_key() {
+    block_on(async {
+        let mut source = Site::source(Kind::RaftKv, 1, None).await;
+        let file = source.path("earlier.db");
+        source.succeeds("put key-a first").await;
+        stdout(source.run(&format!("snapshot save {file}")).await);
+        let standby = standby_after(&mut source, async |source| {
+            restore(source, &file);
+            source.start();
+        })
+        .await;
+
+        let successor = source.start_follower(1, &[]).await;
+        successor.succeeds("follow promote --yes").await;
+        let start = format!("follow start https://{}", successor.cluster.members[0].endpoint());
+        assert_prints(&standby.run(&start).await, false, &["cannot show that it has all"]);
+    });
+}
+
+#[test]
+fn source_that_is_restored_without_authentication_does_not_open_its_standbys() {
+    block_on(async {
+        let mut source = Site::open(Kind::RaftKv, 1, None).await;
+        let file = source.path("open.db");
+        source.succeeds("put closed 1").await;
+        stdout(source.run(&format!("snapshot save {file}")).await);
+        source.enable_users().await;
+        let standbys = [source.start_follower(1, &[]).await, source.start_follower(1, &[]).await];
+        restore(&mut source, &file);
+        source.start();
+        for standby in &standbys {
+            standby.until_obstacle("the restored source has no authentication").await;
+            for command in ["follow verify", "follow promote --yes"] {
+                assert_prints(&standby.run(command).await, false, &["has no authentication"]);
+            }
+            assert_prints(&standby.run("auth status").await, true, &["true"]);
+        }
+
+        // Both actions that the obstacle names end it.
+        standbys[0].succeeds("follow restart --yes").await;
+        until("it is open", async || standbys[0].client("alice").get("closed").await.is_ok()).await;
+        source.enable_users().await;
+        standbys[1].succeeds("follow status").await;
+    });
+}
+
+/// Returns a standby that has kept a key, which the stopped source has lost in `lose_and_start`.
+async fn standby_after(source: &mut Site, lose_and_start: impl AsyncFnOnce(&mut Site)) -> Site {
+    source.succeeds("put key-lost kept").await;
+    let mut standby = source.start_follower(1, &[]).await;
+    standby.kill();
+    source.kill();
+    lose_and_start(source).await;
+    let root = source.client("root");
+    for _ in 0..3 {
+        root.compact(put(&root, "key-b", "1").await, true).await.unwrap();
+    }
+    standby.start();
+    standby.until_state("broken").await;
+    assert_prints(&standby.run("get key-lost --consistency=s").await, true, &["kept"]);
+    standby
+}
