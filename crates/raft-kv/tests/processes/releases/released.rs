@@ -28,7 +28,7 @@ const VOLATILE_FIELDS: [&str; 4] = ["raft_term", "clientURLs", "Endpoint", "ttl"
 const ROOT: &str = "--user=root:secret";
 
 /// The releases that have a snapshot and an archive.
-const WITH_BACKUPS: [&str; 2] = ["53932d2a", "0.2.0"];
+const WITH_BACKUPS: [&str; 3] = ["53932d2a", "0.2.0", "0.3.0"];
 
 #[test]
 fn data_directory_of_dc088a5_keeps_its_contents() {
@@ -48,6 +48,11 @@ fn data_directory_of_53932d2a_keeps_its_contents() {
 #[test]
 fn data_directory_of_0_2_0_keeps_its_contents() {
     block_on(open_write_and_restart("0.2.0"));
+}
+
+#[test]
+fn data_directory_of_0_3_0_keeps_its_contents() {
+    block_on(open_write_and_restart("0.3.0"));
 }
 
 #[test]
@@ -84,7 +89,9 @@ fn snapshots_restore_keys_leases_and_users() {
             start(member).await;
             assert_state(member, RecordedArchive::copy(&format!("{release}/archive")).newest());
             assert_leases_and_users(member);
-            assert_eq!(query(member, &[ROOT, "upgrade", "status"])["featureLevel"], 15);
+            // Earlier snapshots record no level.
+            let level = if release == "0.3.0" { 19 } else { 15 };
+            assert_eq!(query(member, &[ROOT, "upgrade", "status"])["featureLevel"], level);
         }
     });
 }
