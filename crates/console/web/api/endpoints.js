@@ -162,7 +162,12 @@ export function preferred() {
  */
 export async function read(path, request, signal) {
   let failure;
-  for (const endpoint of preferred()) {
+  /** @type {Set<Endpoint>} */
+  const tried = new Set();
+  // Another member is known to be up only once the first one has failed.
+  const next = () => preferred().find((it) => !tried.has(it));
+  for (let endpoint = next(); endpoint; endpoint = next()) {
+    tried.add(endpoint);
     try {
       return await endpoint.call(path, request, signal);
     } catch (error) {
