@@ -113,7 +113,7 @@ impl Error {
         let action = match status.code() {
             Code::ResourceExhausted => {
                 "; raise the quota, the memory limit or the disk's size. If the source has shrunk, \
-                 run `raft-kv follow restart`"
+                 run `raft-kv follow restart`, which discards this copy"
             }
             _ => "",
         };

@@ -126,8 +126,9 @@ pub(crate) fn require_protection(state: &State, is_enabled_there: bool) -> Resul
     let has_had_copy = state.following().partial.is_none_or(|it| it.whole_revision > 0);
     if has_had_copy && state.cluster.auth.is_enabled() && !is_enabled_there {
         return Err(Error::obstacle(
-            "the restored source has no authentication; enable it there, or run `raft-kv follow \
-             restart` to turn it off here too",
+            "the restored source has no authentication; enable it there. To turn it off here too, \
+             first run `raft-kv snapshot save FILE`, because the source may have lost keys. Then \
+             run `raft-kv follow restart`, which discards this copy",
         ));
     }
     Ok(())

@@ -71,12 +71,14 @@ fn source_that_is_restored_without_authentication_does_not_open_its_standbys() {
         for standby in &standbys {
             standby.until_obstacle("the restored source has no authentication").await;
             for command in ["follow verify", "follow promote --yes"] {
-                assert_prints(&standby.run(command).await, false, &["has no authentication"]);
+                let texts = ["has no authentication", "snapshot save", "discards this copy"];
+                assert_prints(&standby.run(command).await, false, &texts);
             }
             assert_prints(&standby.run("auth status").await, true, &["true"]);
         }
 
         // Both actions that the obstacle names end it.
+        stdout(standbys[0].run(&format!("snapshot save {}", standbys[0].path("kept.db"))).await);
         standbys[0].succeeds("follow restart --yes").await;
         until("it is open", async || standbys[0].client("alice").get("closed").await.is_ok()).await;
         source.enable_users().await;
