@@ -56,6 +56,11 @@ pub enum AdmissionStatus {
 /// The incarnations that one entry admits, by member.
 pub type Admission = BTreeMap<NodeId, Incarnation>;
 
+/// Returns the name of the log whose first admission is `first`; see [`crate::Node::history`].
+pub fn history_name(first: &Admission) -> u64 {
+    first.values().fold(0, |mixed: u64, it| mixed.rotate_left(7) ^ it.id).max(1)
+}
+
 /// The admissions of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Admissions {
@@ -117,9 +122,7 @@ impl Admissions {
         while self.pending.front().is_some_and(|(at, _)| *at <= index) {
             let (_, admission) = self.pending.pop_front().expect("there is a first");
             if self.history == 0 && self.committed.is_empty() {
-                let mix =
-                    |mixed: u64, incarnation: &Incarnation| mixed.rotate_left(7) ^ incarnation.id;
-                self.history = admission.values().fold(0, mix).max(1);
+                self.history = history_name(&admission);
             }
             for (id, incarnation) in admission {
                 let latest = self.committed.entry(id).or_insert(incarnation);

@@ -77,7 +77,9 @@ mod status;
 mod transition;
 mod witnesses;
 
-pub use admissions::{Admission, AdmissionStatus, Incarnation, decode_admission, encode_admission};
+pub use admissions::{
+    Admission, AdmissionStatus, Incarnation, decode_admission, encode_admission, history_name,
+};
 pub use config::{Config, LogBase, Restored};
 pub use entry::{Entry, EntryKind, HardState, Index, NodeId, Position, Term};
 pub use error::{ChangeError, RequestError};

@@ -102,11 +102,9 @@ pub fn last_readable<D: Disk>(disk: &D) -> Result<EntryId, WalError> {
 pub struct ReadableBatch {
     /// The commit index that was recorded with it.
     pub commit: u64,
-    /// The index of its first entry.
-    pub first_index: u64,
     /// The last entry of the batch.
     pub last: EntryId,
-    /// The intact entries of the requested kind.
+    /// The intact entries of the requested kinds.
     pub entries: Vec<Entry>,
 }
 
@@ -116,7 +114,7 @@ pub struct ReadableBatch {
 /// When META or a segment cannot be read for another reason than corruption.
 pub fn visit_readable_batches<D: Disk>(
     disk: &D,
-    kind: u8,
+    kinds: &[u8],
     visit: &mut dyn FnMut(ReadableBatch),
 ) -> Result<(), WalError> {
     let (meta, numbers) = segments_in_use(disk)?;
@@ -125,9 +123,8 @@ pub fn visit_readable_batches<D: Disk>(
         for batch in segment.batches() {
             let Some(row) = batch.rows.iter().flatten().last() else { continue };
             let last = EntryId { term: row.term, index: batch.head.last_index() };
-            let entries = segment.entries(&batch).flatten().filter(|entry| entry.kind == kind);
-            let Head { commit, first_index, .. } = batch.head;
-            visit(ReadableBatch { commit, first_index, last, entries: entries.collect() });
+            let entries = segment.entries(&batch).flatten().filter(|it| kinds.contains(&it.kind));
+            visit(ReadableBatch { commit: batch.head.commit, last, entries: entries.collect() });
         }
     }
     Ok(())

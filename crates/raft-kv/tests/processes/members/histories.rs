@@ -29,14 +29,34 @@ fn recovery_refuses_the_directory_of_a_trial_recovery() {
     block_on(async {
         let mut cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
         let [trial, second] = ["trial", "second"].map(|name| cluster.folder().join(name));
+        put(&cluster, "first 1").await;
         cluster.members[0].terminate();
         for copy in [&trial, &second] {
             cluster.members[0].copy_data_dir(copy);
             raft_kv("recover --new-cluster").arg(copy).succeeds();
         }
         assert_refused(&trial, &second).await;
+        // The live directory has neither a checkpoint nor an entry that the trial has replaced.
+        assert_refused(&cluster.members[0].data_dir(), &trial).await;
         write_and_stop(&mut cluster).await;
         assert_refused(&cluster.members[0].data_dir(), &trial).await;
+    });
+}
+
+#[test]
+fn recovery_accepts_a_copy_from_before_the_first_checkpoint() {
+    block_on(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let (copy, live) = (cluster.folder().join("copy"), cluster.members[0].data_dir());
+        put(&cluster, "first 1").await;
+        cluster.members[0].terminate();
+        cluster.members[0].copy_data_dir(&copy);
+        cluster.members[0].start();
+        cluster.wait_until_serving().await;
+        stdout(client(&cluster, "defrag --command-timeout=60s").await);
+        cluster.members[0].terminate();
+        let output = run(&[], &format!("recover {} {}", copy.display(), live.display())).await;
+        assert_prints(&output, true, &[&format!("{} is the most up to date", live.display())]);
     });
 }
 

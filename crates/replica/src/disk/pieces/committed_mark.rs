@@ -2,7 +2,7 @@
 
 use crate::checkpoint::files::pieces::Candidate;
 use crate::disk::storage::{StorageError, of_checkpoints};
-use raft::{EntryKind, Index, Lineage, LogBase, Mark};
+use raft::{EntryKind, Index, Lineage, LogBase, Mark, decode_admission, history_name};
 use std::collections::BTreeMap;
 use wal::{Disk, WalError};
 
@@ -39,8 +39,8 @@ pub struct Marks {
     by_term: BTreeMap<u64, (u64, Mark)>,
     /// For each term, the first and the last of its entries that are known to be committed.
     committed_terms: BTreeMap<u64, (u64, u64)>,
-    /// Whether the log has the entry at index 1.
-    has_first_entry: bool,
+    /// The name of the history, from the newest checkpoint or the first entry; 0 if neither has one.
+    history: u64,
     /// The end of each checkpoint, oldest first.
     checkpoints: Vec<LogBase>,
 }
@@ -59,7 +59,7 @@ impl Marks {
     /// Returns whether two directories are known to have different histories, so that the positions
     /// of their logs cannot be compared.
     pub fn contradict(&self, other: &Marks) -> bool {
-        let names = [self, other].map(|it| it.checkpoints.last().map_or(0, |base| base.history));
+        let names = [self.history, other.history];
         // Within one history, a term has one leader.
         let has_other_leader = |(term, (_, mark)): (&u64, &(u64, Mark))| {
             other.by_term.get(term).is_some_and(|(_, other)| other != mark)
@@ -71,12 +71,10 @@ impl Marks {
     }
 
     /// Returns whether this directory has committed something else in the place of the other's entries.
-    /// A directory without a readable checkpoint does not name its history, so it needs these signs.
+    /// A start from copies keeps the history's name, and corruption may hide it.
     fn replaces_entries_of(&self, other: &Marks) -> bool {
-        // Only a restore writes a checkpoint in the place of the first entry.
         let is_foreign = |LogBase { position, lineage, .. }: &LogBase| {
             other.committed.is_contradicted_by(lineage, position.index)
-                || position.index == Index(1) && other.has_first_entry
         };
         // Within one history, the terms of committed entries never fall.
         let has_higher_term = |(term, (first, _)): (&u64, &(u64, u64))| {
@@ -105,12 +103,19 @@ impl Marks {
                 note(base.position.index, mark);
             }
         }
-        let mut has_first_entry = false;
-        wal::visit_readable_batches(disk, EntryKind::Noop.number(), &mut |batch| {
-            has_first_entry |= batch.first_index == 1;
+        let (mut name, mut committed_name) = (0, 0);
+        let kinds = [EntryKind::Noop, EntryKind::Admission].map(EntryKind::number);
+        wal::visit_readable_batches(disk, &kinds, &mut |batch| {
             for entry in batch.entries {
-                let mark = Mark::decode(&entry.payload);
-                by_term.extend(mark.map(|mark| (entry.id.term, (entry.id.index, mark))));
+                if entry.kind == EntryKind::Noop.number() {
+                    let mark = Mark::decode(&entry.payload);
+                    by_term.extend(mark.map(|mark| (entry.id.term, (entry.id.index, mark))));
+                } else if entry.id.index == 1 {
+                    name = decode_admission(&entry.payload).map_or(0, |it| history_name(&it));
+                }
+            }
+            if batch.commit > 0 {
+                committed_name = name;
             }
             let index = batch.commit.min(batch.last.index);
             if let Some(&(from, mark)) = by_term.get(&batch.last.term)
@@ -122,6 +127,7 @@ impl Marks {
         })?;
         let mut checkpoints = Vec::from_iter(checkpoints.iter().map(|it| it.base.clone()));
         checkpoints.sort_by_key(|base| base.position);
-        Ok(Marks { committed, by_term, committed_terms, has_first_entry, checkpoints })
+        let history = checkpoints.last().map_or(committed_name, |base| base.history);
+        Ok(Marks { committed, by_term, committed_terms, history, checkpoints })
     }
 }
