@@ -51,6 +51,15 @@ async fn restart(member: &mut Member) -> Connection {
     Connection::new(&member.endpoint(), START_LIMIT)
 }
 
+/// A new binary is cached in large units, which Linux maps whole. Megabytes of code that never runs
+/// then count as the memory of its process.
+fn evict_from_page_cache(binary: &Path) {
+    let file = std::fs::File::open(binary).unwrap();
+    file.sync_all().unwrap();
+    #[cfg(target_os = "linux")]
+    rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+}
+
 fn disk_mib(directory: &Path) -> usize {
     let files = std::fs::read_dir(directory).unwrap().filter_map(|it| it.ok()?.metadata().ok());
     files.map(|file| file.blocks() as usize * 512).sum::<usize>() / MIB
@@ -181,6 +190,8 @@ fn memory_and_disk_of_an_emptied_store_are_small() {
         let cleared =
             until("the alarm clears", async || alarms(&connection).await.is_empty()).await;
         let freed = until("the disk is freed", async || disk_mib(&member.files_dir()) < 100).await;
+        member.kill();
+        evict_from_page_cache(&path_from("RAFT_KV_BINARY"));
         restart(member).await;
         let (disk, peak) = (disk_mib(&member.files_dir()), member.peak_memory());
         print_note(format!(
