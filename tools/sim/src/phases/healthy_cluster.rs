@@ -76,10 +76,8 @@ impl Cluster {
     fn keeps_leader_when_idle(&mut self) {
         let election = self.scenario.members.election();
         // Lets the messages arrive that were in flight when the cluster became idle, and the two
-        // checkpoints pass that follow a compaction. A sole voter also writes one ten election
-        // timeouts after a write that keeps a value.
-        let elections = if self.scenario.size == 1 { 18 } else { 8 };
-        self.run_until(self.events.now() + elections * election);
+        // checkpoints pass that follow a compaction.
+        self.run_until(self.events.now() + 8 * election);
         let before = self.leadership();
         assert!(before.is_some(), "an idle cluster has no leader");
         self.run_until(self.events.now() + 4 * election);
