@@ -5,6 +5,7 @@ mod bundle;
 mod cluster_directory;
 mod files;
 mod install;
+mod later_members;
 mod machine;
 mod plan;
 mod probe;

@@ -10,6 +10,7 @@ use server::identity::{Id, member_id};
 use server::{DataDir, RestoreTarget};
 
 use super::bundle::Bundle;
+use super::later_members;
 use super::plan::{Member, Plan};
 use super::probe::{self, ProbeError, member_list};
 use crate::cert::MEMBER_CN;
@@ -89,6 +90,10 @@ impl Start {
             }
         }
         if may_found && bundle.plan.is_as_founded() && !has_survivor(bundle)? {
+            // Several founders wait for each other, but a sole one would serve at once.
+            if bundle.peers().is_empty() {
+                later_members::require_none(bundle)?;
+            }
             let flags = target_flags(bundle, data_dir, &bundle.plan.founders);
             return Ok(Start::Found(Box::new(RestoreTarget::new(flags)?)));
         }

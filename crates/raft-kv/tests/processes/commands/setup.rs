@@ -167,6 +167,23 @@ fn first_bundle_of_a_grown_cluster_founds_nothing_on_a_reinstalled_machine() {
     assert!(!site.path("m1").exists());
 }
 
+#[test]
+fn first_bundle_with_new_is_refused_while_a_later_member_runs() {
+    let site = Site::new();
+    site.setup(&format!("cluster {}", member("m1")), true, "m1.bundle");
+    fs::copy(site.path("raft-kv-cluster/m1.bundle"), site.path("first.bundle")).unwrap();
+    site.install("m1", "--new", true, "founds");
+    let founder = site.start("m1");
+    site.wait_for("m1");
+    site.setup(&format!("member {}", member("m2")), true, "m2.bundle");
+    site.install("m2", "", true, "joins");
+    let _later = site.start("m2");
+    site.wait_for("m2");
+    drop(founder);
+    site.setup("install first.bundle --root new --new", false, "the cluster has run before");
+    assert!(!site.path("new").exists());
+}
+
 #[tokio::test]
 async fn reinstalled_majority_serves_nothing_while_a_founder_may_have_data() {
     let (site, names, admin) = (Site::new(), ["m1", "m2", "m3"], "raft-kv-cluster/admin");
