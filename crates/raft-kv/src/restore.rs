@@ -148,7 +148,12 @@ impl CheckedTarget {
             cluster.own, cluster.id
         ));
         cli::print_error(if self.bump > 0 {
-            format!("The revision is now {revision}, and all earlier ones are compacted.")
+            format!(
+                "The revision is now {revision}, and all earlier ones are compacted.\nIf the old \
+                 cluster's revision was already as high, as after an earlier restore or a forced \
+                 promotion, watchers miss changes. Then restart all clients, or restore into an \
+                 empty directory with a larger --bump-revision."
+            )
         } else {
             format!(
                 "Warning: revisions after {found} will be reused. Watchers and caches that have seen \
