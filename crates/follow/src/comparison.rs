@@ -89,8 +89,8 @@ pub(crate) async fn compare(
     let mut matched = comparison.finish(compared.revision)?;
     if has_gap {
         compared.kept = Some(matched);
-    } else if let Some(key) = Absent::new(&mut matched, store.clone(), base).next().await.first() {
-        return Err(Error::of_key(key, base, "is missing at the source"));
+    } else if let Some(kv) = Absent::new(&mut matched, store.clone(), base).next().await {
+        return Err(Error::of_key(&kv.key, base, "is missing at the source"));
     }
     Ok(compared)
 }
@@ -168,10 +168,12 @@ impl KeySet {
     }
 }
 
-/// A cursor over the keys that a store has at a revision, and that are not in a set.
-pub(crate) struct Absent<'a> {
+/// A cursor over the keys that a store has at a revision, and that the source lacks.
+#[derive(Clone)]
+pub struct Absent<'a> {
     set: &'a KeySet,
     store: View,
+    page: std::vec::IntoIter<KeyValue>,
     rest: Range,
 }
 
@@ -179,25 +181,20 @@ impl<'a> Absent<'a> {
     pub(crate) fn new(set: &'a mut KeySet, store: View, revision: i64) -> Absent<'a> {
         set.0.sort_unstable();
         let (key, range_end) = (Bytes::from_static(b"\0"), Bytes::from_static(b"\0"));
-        Absent {
-            set,
-            store,
-            rest: Range { key, range_end, revision, keys_only: true, ..Range::default() },
-        }
+        let rest = Range { key, range_end, revision, ..Range::default() };
+        Absent { set, store, page: Default::default(), rest }
     }
 
-    /// Returns the next of these keys; none after the last.
-    pub(crate) async fn next(&mut self) -> Vec<Bytes> {
+    /// Returns the next of these keys. It reads no value from the disk.
+    pub async fn next(&mut self) -> Option<KeyValue> {
         loop {
-            let page = self.store.first_keys(&self.rest, STEP_VERSIONS, usize::MAX);
-            let Some(last) = page.last() else { return Vec::new() };
-            self.rest.key = [&last.key[..], b"\0"].concat().into();
-            let keys = page.into_iter().map(|kv| kv.key);
-            let absent: Vec<_> =
-                keys.filter(|key| self.set.0.binary_search(&hash(key)).is_err()).collect();
-            if !absent.is_empty() {
+            let absent = self.page.find(|kv| self.set.0.binary_search(&hash(&kv.key)).is_err());
+            if absent.is_some() {
                 return absent;
             }
+            let page = self.store.first_keys(&self.rest, STEP_VERSIONS, usize::MAX);
+            self.rest.key = [&page.last()?.key[..], b"\0"].concat().into();
+            self.page = page.into_iter();
             tokio::task::yield_now().await;
         }
     }

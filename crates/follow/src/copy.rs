@@ -11,9 +11,10 @@ use crate::host::{Host, Member, Progress, State};
 use crate::positions::{Reading, require_protection, users_show_restore};
 use crate::settings;
 use crate::source::Source;
+use hash64::Hasher;
 use replica::Auth;
 use snapshot::Reader;
-use tracing::warn;
+use store::KeyValue;
 use wire::log::{CopiedSettings, CopiedVersion};
 
 /// Copies everything that the store lacks. The `reading` is from before the call.
@@ -43,9 +44,10 @@ pub(crate) async fn copy<H: Host>(
     let whole_revision = state.following().partial.map_or(revision, |it| it.whole_revision);
     if whole_revision > 0 && is_restored {
         require_no_loss(&state, kept.as_mut(), &snapshot.auth).await?;
-    } else if whole_revision > 0 && kept.is_some() {
-        // If a restore has left no sign, the operator needs this revision to undelete keys.
-        warn!(after_revision = whole_revision, "skipping changes that the source has compacted");
+    } else if let Some(kept) = kept.as_mut().filter(|_| whole_revision > 0) {
+        // A loss may leave no sign, and then this is the last copy of those keys.
+        let name = format!("{whole_revision}-{:016x}", store_id(&state));
+        host.save_keys(&name, Absent::new(kept, state.store.clone(), 0)).await?;
     }
     // The users come first, so that no key is ever here without its protection.
     let users = settings::changed_users(host, &snapshot.auth)?;
@@ -72,6 +74,17 @@ pub(crate) async fn copy<H: Host>(
     copying.batch.commit(host, true).await
 }
 
+/// Returns a hash of the store's position. A copy that was interrupted after some deletions saves
+/// fewer keys at its next attempt, so it must use another name.
+fn store_id(state: &State) -> u64 {
+    let following = state.following();
+    Hasher::new(following.discarded_at)
+        .word(following.source)
+        .word(state.store.revision().0.cast_unsigned())
+        .word(following.partial.map_or(u64::MAX, |it| it.next_sub_revision))
+        .finish()
+}
+
 /// Fails if the copy of a restored source would remove a key, or the protection of the keys.
 async fn require_no_loss(
     state: &State,
@@ -79,10 +92,10 @@ async fn require_no_loss(
     users: &Auth,
 ) -> Result<(), Error> {
     if let Some(kept) = kept
-        && let Some(key) = Absent::new(kept, state.store.clone(), 0).next().await.first()
+        && let Some(kv) = Absent::new(kept, state.store.clone(), 0).next().await
     {
         let finding = "is missing or replaced at the restored source";
-        return Err(Error::of_key(key, state.store.revision().0, finding));
+        return Err(Error::of_key(&kv.key, state.store.revision().0, finding));
     }
     require_protection(state, users.is_enabled())
 }
@@ -133,17 +146,12 @@ async fn delete_absent(
     let last = state.following().partial.filter(|_| state.store.revision().0 == mod_revision);
     let mut sub_revision = last.map_or(0, |partial| partial.next_sub_revision);
     let mut absent = Absent::new(&mut kept, state.store, 0);
-    loop {
-        let keys = absent.next().await;
-        if keys.is_empty() {
-            return Ok(());
-        }
-        for key in keys {
-            batch.push(CopiedVersion { key, mod_revision, sub_revision, ..Default::default() });
-            sub_revision = sub_revision.saturating_add(1);
-            if batch.is_full() {
-                batch.commit(member, false).await?;
-            }
+    while let Some(KeyValue { key, .. }) = absent.next().await {
+        batch.push(CopiedVersion { key, mod_revision, sub_revision, ..Default::default() });
+        sub_revision = sub_revision.saturating_add(1);
+        if batch.is_full() {
+            batch.commit(member, false).await?;
         }
     }
+    Ok(())
 }

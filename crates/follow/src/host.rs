@@ -1,5 +1,6 @@
 //! The traits through which this crate reaches its member, the network and the disk.
 
+use crate::comparison::Absent;
 use crate::error::Error;
 use crate::source::Kind;
 use bytes::Bytes;
@@ -71,6 +72,9 @@ pub trait Host: Member {
 
     /// Creates a temporary file, if there is space for so many bytes.
     fn scratch(&self, bytes: u64) -> io::Result<Self::Scratch>;
+
+    /// Saves keys durably for the operator, in place of any with this name.
+    async fn save_keys(&self, name: &str, keys: Absent<'_>) -> Result<(), Error>;
 
     /// Returns at least 32 secret random bytes.
     fn secret(&self) -> io::Result<Bytes>;

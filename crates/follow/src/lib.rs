@@ -7,6 +7,7 @@
 //! # What always holds
 //!
 //! - Readers see the store only as the source had it at some revision.
+//! - A key that the source lacks after a compacted gap is saved before it is deleted or replaced.
 //! - This cluster accepts writes only after the source is fenced and its last revision is applied here,
 //!   unless an operator says that the source is lost.
 //! - Of two clusters that reach each other, the one with the lower generation is soon fenced.
@@ -47,6 +48,7 @@ mod succession;
 mod takeover;
 mod verification;
 
+pub use comparison::Absent;
 pub use direct_clients::{key_hash, lease_hash};
 pub use error::{Cause, Error, refusal};
 pub use host::{

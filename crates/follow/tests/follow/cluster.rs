@@ -8,6 +8,7 @@ use follow::State;
 use raft::NodeId;
 use replica::{ClusterState, FeatureLevel, Following, Members};
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -48,6 +49,8 @@ pub struct Cluster {
     pub denial: Timer,
     /// Runs while no member has space for a temporary file.
     pub full_disk: Timer,
+    /// The keys that each member has saved, by the name of their file.
+    pub saved: RefCell<BTreeMap<(usize, String), Vec<bytes::Bytes>>>,
     /// Each committed entry, with the revision and the state of following after it.
     log: RefCell<Vec<(Entry, i64, Following)>>,
     /// The members with their client URLs.
@@ -105,6 +108,7 @@ impl Cluster {
             token_epoch: Cell::new(0),
             denial: Timer::default(),
             full_disk: Timer::default(),
+            saved: RefCell::default(),
             log: RefCell::default(),
             listed,
             appended: Notify::new(),

@@ -7,9 +7,11 @@ use crate::rules::keys;
 use crate::source::{RELEASES, Release, rebuilt};
 use crate::world::{Reached, World, ms, run, seeds};
 use follow::Error;
+use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 use store::{Command, DeleteRange, Store};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 #[test]
 fn verify_finds_a_restored_source() {
@@ -85,6 +87,48 @@ fn restored_source_that_compacts_reused_revisions_deletes_no_key() {
                 assert!(own.following.difference.contains("restored source"), "{release:?}");
             });
         }
+    }
+}
+
+#[test]
+fn keys_that_the_source_loses_without_a_sign_are_saved_in_spite_of_interruptions() {
+    for release in RELEASES {
+        run(0, release, &mut Reached::default(), async |world| {
+            let put = |key: String| world.command_source(Command::Put(world.put(key.into())));
+            put("kept".to_owned());
+            let backup = world.source.borrow().machine.store.copy();
+            // Their deletions take several entries.
+            let lost = Vec::from_iter((10..40).map(|it| it.to_string().repeat(32 << 10)));
+            lost.iter().cloned().for_each(put);
+            world.start_follower();
+            world.until_current().await;
+            let (term, index, marks) = {
+                let source = world.source.borrow();
+                (source.term, source.index, source.marks.clone())
+            };
+            let users = Arc::clone(&world.source.borrow().machine.auth);
+            replace_store(world, backup);
+            {
+                let mut source = world.source.borrow_mut();
+                (source.term, source.index, source.marks) = (term, index, marks);
+                source.machine.auth = users;
+            }
+            (0..40).for_each(|_| put("new".to_owned()));
+            world.compact_source(0);
+            let has_first = || {
+                let own = world.follower().committed.borrow();
+                keys(own.store.as_view(), 0).iter().any(|it| it.key == lost[0])
+            };
+            let deleted = timeout(ms(60_000), world.follower().until(|_| !has_first()));
+            deleted.await.expect("nothing shows the loss");
+            // This refuses the last entry, which has a put. The retry must keep the first file.
+            world.inject(Fault::NoSpace, 600);
+            world.until_current().await;
+            let files = world.follower().saved.borrow();
+            let saved = BTreeSet::from_iter(files.values().flatten());
+            assert!(saved.into_iter().eq(&lost), "{release:?}");
+            assert!(files.len() > 1, "{release:?}: the copy was interrupted");
+        });
     }
 }
 

@@ -4,7 +4,7 @@ use crate::cluster::{self, Cluster, Entry, Side};
 use crate::connection::SimConnection;
 use crate::world::{World, ms};
 use bytes::Bytes;
-use follow::{Contact, Host, Member, Scratch, Settings, State};
+use follow::{Absent, Contact, Error, Host, Member, Scratch, Settings, State};
 use prost::Message as _;
 use replica::{Following, RequestKind};
 use std::io;
@@ -141,6 +141,18 @@ impl Host for SimHost {
             self.world.reach("events are spooled to a file");
         }
         Ok(MemoryFile::default())
+    }
+
+    async fn save_keys(&self, name: &str, mut keys: Absent<'_>) -> Result<(), Error> {
+        if self.cluster().full_disk.is_running() {
+            return Err(io::Error::from(io::ErrorKind::StorageFull).into());
+        }
+        let mut file = Vec::new();
+        while let Some(kv) = keys.next().await {
+            file.push(kv.key);
+        }
+        self.cluster().saved.borrow_mut().insert((self.member, name.to_owned()), file);
+        Ok(())
     }
 
     fn secret(&self) -> io::Result<Bytes> {

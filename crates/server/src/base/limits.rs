@@ -650,6 +650,12 @@ pub const RELAYED_HASHES_MAX: usize = 28_000;
 pub const SOURCE_URLS_INTERVAL: Duration = Duration::from_secs(10);
 /// Free disk space that the temporary files of following leave.
 pub const FOLLOW_FREE_BYTES_MIN: u64 = 256 << 20;
+/// Time for which a standby keeps the keys that it has dropped in a compacted gap.
+pub const GAP_FILE_AGE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+/// Time for which it keeps them even if their files exceed the free space.
+pub const GAP_FILE_AGE_MIN: Duration = Duration::from_secs(24 * 3600);
+/// Time between two searches for such files that have expired.
+pub const GAP_FILES_INTERVAL: Duration = Duration::from_secs(600);
 /// Time between two reads with which a member measures its lag.
 pub const SOURCE_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Time in which a new connection for relayed calls must respond. A balancer may serve the next.

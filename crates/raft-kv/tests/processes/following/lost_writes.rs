@@ -6,6 +6,9 @@ use crate::support::cluster::Kind;
 use crate::support::command::{assert_prints, stdout};
 use crate::support::site::{Site, put};
 use crate::support::store::until;
+use std::fs::File;
+use std::os::unix::fs::MetadataExt as _;
+use std::time::UNIX_EPOCH;
 
 #[test]
 fn wiped_source_with_the_same_users_deletes_no_key() {
@@ -83,6 +86,42 @@ fn source_that_is_restored_without_authentication_does_not_open_its_standbys() {
         until("it is open", async || standbys[0].client("alice").get("closed").await.is_ok()).await;
         source.enable_users().await;
         standbys[1].succeeds("follow status").await;
+    });
+}
+
+/// To the standby, a loss without a sign is the same as these changes.
+#[test]
+fn keys_that_a_gap_drops_are_saved_for_an_import() {
+    block_on(async {
+        let source = Site::source(Kind::RaftKv, 1, None).await;
+        let (root, long) = (source.client("root"), "long".repeat(100_000));
+        for (key, value) in [("gone", long.as_str()), ("replaced", "old"), ("same", "old")] {
+            put(&root, key, value).await;
+        }
+        let mut standby = source.start_follower(1, &[]).await;
+        standby.kill();
+        let folder = standby.cluster.members[0].data_dir().join("member");
+        for name in ["gap.tmp", "gap-1-0123456789abcdef.json"] {
+            File::create(folder.join(name)).unwrap().set_modified(UNIX_EPOCH).unwrap();
+        }
+        source.succeeds("del gone").await;
+        root.compact(put(&root, "replaced", "new").await, true).await.unwrap();
+        standby.start();
+        standby.succeeds("follow verify").await;
+
+        let entries = folder.read_dir().unwrap().flatten();
+        let files = Vec::from_iter(
+            entries.filter(|it| it.file_name().as_encoded_bytes().starts_with(b"gap")),
+        );
+        let [file] = &files[..] else { panic!("expected one file: {files:?}") };
+        assert_eq!(file.metadata().unwrap().mode() & 0o777, 0o600);
+        put(&root, "same", "new").await;
+        for (flag, replaced) in [("", "new"), ("--overwrite", "old")] {
+            stdout(source.run(&format!("import {} --yes {flag}", file.path().display())).await);
+            for (key, value) in [("gone", long.as_str()), ("replaced", replaced), ("same", "new")] {
+                assert!(root.get(key).await.unwrap().kvs[0].value == value, "{key} {flag}");
+            }
+        }
     });
 }
 

@@ -387,6 +387,15 @@ fn standby_follows_beyond_a_lost_value_and_names_it() {
         for member in &standby.members {
             hash(member, revision).await;
         }
+
+        // A gap replaces the value, although it cannot be saved.
+        standby.members.iter_mut().for_each(Member::kill);
+        put(&source, "key0000001 new").await;
+        let revision = put(&source, "later 2").await;
+        stdout(client(&source, &format!("compaction {revision} --physical")).await);
+        standby.members.iter_mut().for_each(Member::start);
+        let is_verified = async || client(&standby, "follow verify").await.status.success();
+        until("the standby equals its source", is_verified).await;
     });
 }
 

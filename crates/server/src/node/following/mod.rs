@@ -1,5 +1,6 @@
 //! This member's part in following another cluster.
 
+mod gap_files;
 mod serving;
 pub mod source;
 pub mod thread;

@@ -2,6 +2,7 @@
 //! operators' requests about them.
 
 use crate::base::limits::FOLLOW_PROGRESS_INTERVAL;
+use crate::node::following::gap_files;
 use crate::node::following::source::FollowHost;
 use crate::node::shared::Shared;
 use crate::node::threads::pending_requests::{self, PendingHandle};
@@ -54,7 +55,7 @@ async fn run(service: &Shared, mut queued: Receiver<Job>) {
     let tasks = async {
         // A replayed log shows states of the past.
         service.lifecycle.until_ready().await;
-        tokio::join!(lead(&host), follow::guard(&host))
+        tokio::join!(gap_files::expire(&service.setup.disk), lead(&host), follow::guard(&host))
     };
     tokio::join!(service.follower.link.maintain(service, host.config), tasks, jobs);
 }

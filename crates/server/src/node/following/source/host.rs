@@ -2,13 +2,14 @@
 
 use super::SourceConnection;
 use crate::base::limits::{FOLLOW_FREE_BYTES_MIN, FOLLOW_WINDOW_BYTES};
+use crate::node::following::gap_files;
 use crate::node::shared::Shared;
 use crate::node::threads::pending_requests::submit_and_wait;
 use crate::rpc::auth::simple_token::SimpleToken;
 use crate::rpc::call::status;
 use crate::settings::follow::FollowConfig;
 use bytes::Bytes;
-use follow::{Contact, Settings, State};
+use follow::{Absent, Contact, Settings, State};
 use replica::{Actor, Input, Proposal, Reply, RequestKind};
 use std::fs::File;
 use std::io;
@@ -155,6 +156,10 @@ impl follow::Host for FollowHost<'_> {
     fn scratch(&self, bytes: u64) -> io::Result<ScratchFile> {
         let file = ScratchFile(tempfile::tempfile_in(&self.service.setup.dir.files)?);
         file.check_space(bytes).map(|()| file)
+    }
+
+    async fn save_keys(&self, name: &str, keys: Absent<'_>) -> Result<(), follow::Error> {
+        gap_files::save(&self.service.setup.disk, name, keys).await
     }
 
     fn secret(&self) -> io::Result<Bytes> {
