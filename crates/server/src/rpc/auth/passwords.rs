@@ -1,4 +1,4 @@
-//! bcrypt, on threads of its own and at a low priority, so that logins delay no other request.
+//! bcrypt, on threads of its own, so that logins block no other request.
 
 use crate::base::fair_queue::{Holder, Largest};
 use crate::base::limits::{PASSWORD_BYTES_MAX, PASSWORD_QUEUE_MAX, SESSIONS_MAX};
