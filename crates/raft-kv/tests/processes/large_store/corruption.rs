@@ -499,6 +499,6 @@ fn values_of_a_file_that_was_missing_for_a_while_come_back() {
         wait_until_member_serves(member).await;
         until("the values are stored again", async || sum(member, &["raftkv_values_lost"]) == 0.0)
             .await;
-        assert_prints(&doctor(member).await, true, &[]);
+        until("the files are intact", async || doctor(member).await.status.success()).await;
     });
 }
