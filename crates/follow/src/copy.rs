@@ -47,7 +47,7 @@ pub(crate) async fn copy<H: Host>(
     } else if let Some(kept) = kept.as_mut().filter(|_| whole_revision > 0) {
         // A loss may leave no sign, and then this is the last copy of those keys.
         let name = format!("{whole_revision}-{:016x}", store_id(&state));
-        host.save_keys(&name, Absent::new(kept, state.store.clone(), 0)).await?;
+        host.save_keys(&name, Absent::new(kept, state.store.clone(), whole_revision)).await?;
     }
     // The users come first, so that no key is ever here without its protection.
     let users = settings::changed_users(host, &snapshot.auth)?;
@@ -74,8 +74,8 @@ pub(crate) async fn copy<H: Host>(
     copying.batch.commit(host, true).await
 }
 
-/// Returns a hash of the store's position. A copy that was interrupted after some deletions saves
-/// fewer keys at its next attempt, so it must use another name.
+/// Returns a hash of the store's position. After an interruption, a copy no longer saves the keys
+/// that it has already replaced, so it must use another name.
 fn store_id(state: &State) -> u64 {
     let following = state.following();
     Hasher::new(following.discarded_at)

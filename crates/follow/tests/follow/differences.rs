@@ -7,7 +7,6 @@ use crate::rules::keys;
 use crate::source::{RELEASES, Release, rebuilt};
 use crate::world::{Reached, World, ms, run, seeds};
 use follow::Error;
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use store::{Command, DeleteRange, Store};
@@ -125,8 +124,7 @@ fn keys_that_the_source_loses_without_a_sign_are_saved_in_spite_of_interruptions
             world.inject(Fault::NoSpace, 600);
             world.until_current().await;
             let files = world.follower().saved.borrow();
-            let saved = BTreeSet::from_iter(files.values().flatten());
-            assert!(saved.into_iter().eq(&lost), "{release:?}");
+            assert!(files.values().all(|saved| *saved == lost), "{release:?}");
             assert!(files.len() > 1, "{release:?}: the copy was interrupted");
         });
     }

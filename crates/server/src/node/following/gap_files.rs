@@ -58,7 +58,8 @@ pub(super) async fn save(disk: &FileDisk, name: &str, keys: Absent<'_>) -> Resul
         keys = count - lost_values,
         lost_values,
         file = %path.display(),
-        "skipping changes that the source has compacted; if it has lost writes, import this file"
+        "skipping changes that the source has compacted; if it has lost writes, import this file \
+         and any others of its revision, at any member"
     );
     Ok(())
 }
