@@ -49,6 +49,8 @@ struct Survivor<'a> {
     can_start: bool,
     /// Whether its member was excluded as stale, or for having another history.
     is_excluded: bool,
+    /// Whether corruption hides the name of its history, which may differ from that of the others.
+    hides_history: bool,
     /// The data files with corrupt values, which a start does not read.
     values: Vec<CorruptValues>,
     /// The key and the revision of each value that was found in no directory, as a message names
@@ -70,7 +72,7 @@ pub fn run(options: &Options) -> ExitCode {
 fn recover(options: &Options) -> Result<(), String> {
     let print = |line: String| _ = cli::print(line + "\n");
     let mut survivors = read_all(options)?;
-    let conflict = check_none_removed(&survivors).and_then(|()| check_same_history(&survivors));
+    let conflict = check_none_removed(&survivors).and_then(|()| check_same_history(&mut survivors));
     if conflict.is_ok() {
         predict_all(&mut survivors)?;
     }
@@ -87,12 +89,15 @@ fn recover(options: &Options) -> Result<(), String> {
         })
         .expect("one is required");
     let path = best.path.display();
-    print(format!("{path} is the most up to date. {}", what_may_be_lost(best, &survivors)));
+    let discarded = [readable_data_lost(best, &survivors)?, values_lost(best)];
+    let discarded = discarded.into_iter().flatten().reduce(|one, other| format!("{one}\n{other}"));
+    let doubt = doubt_of_history(best, &survivors);
+    let loss = what_may_be_lost(best, &survivors, discarded.is_none() && doubt.is_none());
+    print(format!("{path} is the most up to date. {loss}"));
+    doubt.into_iter().for_each(print);
     if let Some(warning) = server::unchecked_members(&best.cluster, &PeerAddresses::default()) {
         print(format!("Warning: {warning}."));
     }
-    let discarded = [readable_data_lost(best, &survivors)?, values_lost(best)];
-    let discarded = discarded.into_iter().flatten().reduce(|one, other| format!("{one}\n{other}"));
     if !options.new_cluster {
         discarded.into_iter().for_each(print);
         print(
@@ -194,14 +199,22 @@ fn check_none_removed(survivors: &[Survivor<'_>]) -> Result<(), String> {
 }
 
 /// Clusters that were founded or restored with equal flags have equal ids.
-fn check_same_history(survivors: &[Survivor<'_>]) -> Result<(), String> {
+fn check_same_history(survivors: &mut [Survivor<'_>]) -> Result<(), String> {
     if survivors.len() == 1 {
         return Ok(());
     }
-    let mut earlier: Vec<(&Path, Marks)> = Vec::new();
-    for Survivor { path, locked, .. } in survivors {
+    let mut earlier: Vec<(&Path, Marks, Option<u64>)> = Vec::new();
+    for Survivor { path, locked, diagnosis, hides_history, .. } in survivors {
         let marks = Marks::of(locked.disk()).map_err(|why| format!("{}: {why}", path.display()))?;
-        if let Some((other, _)) = earlier.iter().find(|(_, other)| marks.contradict(other)) {
+        *hides_history = !marks.has_name() && diagnosis.needs_others;
+        // A rebuilt list of members may lack its version.
+        let stored = server::read_members(locked.disk().path()).ok().flatten();
+        let refoundings = stored.map(|cluster| cluster.known.refoundings());
+        let differs = |(_, other, count): &&(&Path, Marks, Option<u64>)| {
+            let has_other_count = refoundings.zip(*count).is_some_and(|(one, other)| one != other);
+            marks.contradict(other) || has_other_count && !(marks.has_name() && other.has_name())
+        };
+        if let Some((other, ..)) = earlier.iter().find(differs) {
             return Err(format!(
                 "{} and {} have different histories: the cluster was founded again, restored, or \
                  started from copies. Each may have writes that the other lacks; pass the \
@@ -210,9 +223,20 @@ fn check_same_history(survivors: &[Survivor<'_>]) -> Result<(), String> {
                 path.display()
             ));
         }
-        earlier.push((path, marks));
+        earlier.push((path, marks, refoundings));
     }
     Ok(())
+}
+
+/// Returns a warning if another directory is not known to share the history of `best`.
+fn doubt_of_history(best: &Survivor<'_>, survivors: &[Survivor<'_>]) -> Option<String> {
+    let other = survivors.iter().find(|it| it.hides_history && it.path != best.path)?;
+    Some(format!(
+        "Warning: corruption hides the history of {}. If {} is from a trial or from an earlier \
+         cluster, it lacks that directory's writes; then leave it out.",
+        other.path.display(),
+        best.path.display()
+    ))
 }
 
 fn disks_except(survivors: &[Survivor<'_>], path: &Path) -> Vec<FileDisk> {
@@ -292,6 +316,7 @@ impl Survivor<'_> {
             diagnosis,
             is_completed,
             is_excluded,
+            hides_history: false,
             values,
             lost_values,
         })
@@ -372,7 +397,7 @@ fn lock(path: &Path, may_write: bool) -> Result<LockedDisk<FileDisk>, Box<dyn st
 }
 
 /// Says whether the members that are not there could have committed anything by themselves.
-fn what_may_be_lost(best: &Survivor<'_>, survivors: &[Survivor<'_>]) -> String {
+fn what_may_be_lost(best: &Survivor<'_>, survivors: &[Survivor<'_>], keeps_all: bool) -> String {
     let members = &best.cluster.known;
     let is_whole = |id| {
         let mut whole = survivors.iter().filter(|it| it.diagnosis.is_whole() && !it.is_excluded);
@@ -382,7 +407,7 @@ fn what_may_be_lost(best: &Survivor<'_>, survivors: &[Survivor<'_>]) -> String {
     let missing: Vec<String> =
         voters.clone().filter(|id| !is_whole(*id)).map(|id| label(members, id)).collect();
     if 2 * missing.len() < voters.clone().count() {
-        let loss = if best.lost_values.is_empty() { ", and no data is lost" } else { "" };
+        let loss = if keeps_all { ", and no data is lost" } else { "" };
         let can_start = |id: &raft::NodeId| {
             survivors
                 .iter()

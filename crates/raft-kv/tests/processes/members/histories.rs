@@ -1,5 +1,6 @@
 //! `recover` compares no directories of different histories, although their ids are equal.
 
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use crate::support::block_on;
@@ -21,6 +22,13 @@ fn recovery_refuses_the_directory_of_a_trial_restore() {
         assert_refused(&live, &trial).await;
         write_and_stop(&mut cluster).await;
         assert_refused(&live, &trial).await;
+        corrupt_first_entries(&live);
+        assert_refused(&live, &trial).await;
+
+        // Without this file, nothing shows the restore.
+        std::fs::remove_file(trial.join("member/MEMBERS")).unwrap();
+        let printed = stdout(raft_kv("recover").arg(&live).arg(&trial).run());
+        assert!(printed.contains("hides the history") && !printed.contains("no data is lost"));
     });
 }
 
@@ -58,6 +66,13 @@ fn recovery_accepts_a_copy_from_before_the_first_checkpoint() {
         let output = run(&[], &format!("recover {} {}", copy.display(), live.display())).await;
         assert_prints(&output, true, &[&format!("{} is the most up to date", live.display())]);
     });
+}
+
+/// Overwrites the sector with the history's name and the first leader's mark.
+fn corrupt_first_entries(data_dir: &Path) {
+    let segment = data_dir.join("member/0000000000000001.wal");
+    let file = std::fs::File::options().write(true).open(segment).unwrap();
+    file.write_all_at(&[0xff; 512], 4096).unwrap();
 }
 
 async fn write_and_stop(cluster: &mut Cluster) {

@@ -56,6 +56,11 @@ impl Marks {
         Ok(Marks::read(disk, &checkpoints.map_err(of_checkpoints)?)?)
     }
 
+    /// Returns whether the name of the history is readable.
+    pub fn has_name(&self) -> bool {
+        self.history != 0
+    }
+
     /// Returns whether two directories are known to have different histories, so that the positions
     /// of their logs cannot be compared.
     pub fn contradict(&self, other: &Marks) -> bool {

@@ -93,6 +93,11 @@ impl MemberRefusal {
 }
 
 impl Members {
+    /// Returns a count of restores and forced new clusters, which is constant within one history.
+    pub fn refoundings(&self) -> u64 {
+        self.version / VERSIONS_SKIPPED
+    }
+
     /// Creates the list with which a cluster begins.
     pub fn first(mut members: Vec<Member>) -> Members {
         members.sort_by_key(|member| member.id);
