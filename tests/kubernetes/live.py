@@ -38,7 +38,7 @@ class Move:
 
     def follow(self) -> str:
         """Starts Raft-KV on the spare port, and returns the result of `follow verify`."""
-        self.raft_kv = {node: self.raft_kv_pod(node, SPARE_PORT, False) for node in self.nodes}
+        self.raft_kv = {node: self.raft_kv_pod(node, SPARE_PORT) for node in self.nodes}
         start(list(self.raft_kv.values()))
         wait_until("Raft-KV follows etcd", lambda: self.is_following(SPARE_URL))
         return self.run_follow(SPARE_URL, "verify")
@@ -52,7 +52,7 @@ class Move:
         self.start_as_relay(node, PUBLIC_PORT)
 
     def start_as_relay(self, node: Node, port: int) -> None:
-        self.raft_kv[node] = self.raft_kv_pod(node, port, relays=True)
+        self.raft_kv[node] = self.raft_kv_pod(node, port)
         start([self.raft_kv[node]])
         url = f"https://{node.address}:{port}"
         wait_until(f"Raft-KV relays at {node.name}", lambda: self.is_following(url))
@@ -85,7 +85,7 @@ class Move:
         flags = {"--watch-progress-notify-interval": "10m"}
         return member_pod(node, [self.peer, "etcd"], port, flags)
 
-    def raft_kv_pod(self, node: Node, port: int, relays: bool) -> Pod:
+    def raft_kv_pod(self, node: Node, port: int) -> Pod:
         source = PRIVATE_PORT if port == PUBLIC_PORT else PUBLIC_PORT
         peers = {other: f"https://{other.address}:{RAFT_KV_PEER_PORT}" for other in self.nodes}
         flags = {
@@ -99,7 +99,6 @@ class Move:
             "--follow-cacert": f"{node.pki}/etcd/ca.crt",
             "--follow-cert": f"{node.pki}/etcd/healthcheck-client.crt",
             "--follow-key": f"{node.pki}/etcd/healthcheck-client.key",
-            "--follow-relay": str(relays).lower(),
         }
         pod = member_pod(node, [self.binary, "server"], port, flags)
         pod.name, pod.log = f"{node.name}/raft-kv", node.root / "raft-kv.log"
@@ -148,9 +147,7 @@ def main(binary: str, folder: Path, peer: str) -> None:
         watchers = count_watchers([node.member for node in nodes])
         finish_step(workload, f"the API server has {watchers} watches at etcd")
         finish_step(workload, move.follow())
-        for node in nodes:
-            move.raft_kv[node].stop(signal.SIGTERM)
-            move.start_as_relay(node, SPARE_PORT)
+        move.run_follow(SPARE_URL, "relay", "on")
         finish_step(workload, "Raft-KV relays on the spare port")
         for node in nodes:
             move.take_public_port(node)

@@ -76,9 +76,7 @@ def main() -> None:
     writer.start()
 
     follow()
-    for name in MEMBERS:
-        CLUSTER.stop(name)
-        start_as_relay(name, SPARE_URLS[name], CLIENT_URLS)
+    run(*command_at(SPARE_URLS["m1"]), "follow", "relay", "on")
     for name in MEMBERS:
         take_client_url(name)
     outlast_lease("p1 has kept its lock through the relays")
@@ -119,7 +117,7 @@ def take_client_url(name: str) -> None:
 
 
 def start_as_relay(name: str, url: str, sources: dict[str, str]) -> None:
-    start_raft_kv(name, url, sources, "--follow-relay")
+    start_raft_kv(name, url, sources)
     wait_until(f"{name} relays at {url}", lambda: is_following(url))
 
 
@@ -135,7 +133,7 @@ def start_etcd(name: str, listen_url: str) -> None:
     ETCD.start(ETCD_NAMES[name], cluster, "--bcrypt-cost=4", listen_url=listen_url)
 
 
-def start_raft_kv(name: str, url: str, sources: dict[str, str], *flags: str) -> None:
+def start_raft_kv(name: str, url: str, sources: dict[str, str]) -> None:
     CLUSTER.start(
         name,
         CLUSTER.initial_cluster(*MEMBERS),
@@ -143,7 +141,6 @@ def start_raft_kv(name: str, url: str, sources: dict[str, str], *flags: str) -> 
         f"--follow={','.join(sources.values())}",
         "--follow-user=root",
         f"--follow-password-file={PASSWORD_FILE}",
-        *flags,
         listen_url=url,
         advertised_url=url,
     )

@@ -75,8 +75,7 @@ impl Secured {
     /// `secret` and access to the keys from `a` to `m`. The user alice has no access.
     async fn enable_auth(&self) -> Client {
         let root = self.client(self.options("root"));
-        until("the cluster supports users", async || root.user_add("alice", None).await.is_ok())
-            .await;
+        root.user_add("alice", None).await.unwrap();
         for name in ["root", "bob"] {
             root.user_add(name, Some("secret")).await.unwrap();
             root.role_add(name).await.unwrap();

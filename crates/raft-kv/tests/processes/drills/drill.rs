@@ -36,8 +36,7 @@ impl Drill {
         voters.iter().for_each(|n| site.start(*n));
         let shell = site.shell(&voters).with("ETCDCTL_COMMAND_TIMEOUT", "30s");
         shell.succeeds_within("endpoint health", START_LIMIT).await;
-        // Users need a feature level that the leader raises once all members have connected.
-        shell.succeeds_within("user add root --no-password", START_LIMIT).await;
+        shell.succeeds("user add root --no-password").await;
         for words in [
             &format!("user add app:{PASSWORD}"),
             "role add app",

@@ -27,7 +27,7 @@ const OLD: &str = "etcdserver: revision of auth store is old";
 
 /// Enables authentication. The users `a` and `b` may read and write the keys with their prefix.
 async fn enable(root: &Client) {
-    until("the cluster supports users", async || root.role_add("root").await.is_ok()).await;
+    root.role_add("root").await.unwrap();
     for name in ["root", "a", "b"] {
         root.user_add(name, Some(PASSWORD)).await.unwrap();
         if name != "root" {

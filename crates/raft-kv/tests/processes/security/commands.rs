@@ -136,8 +136,6 @@ async fn transcript(program: &Path, first: &str, kind: Kind) -> Vec<String> {
     let at = format!("{first}{ROOT} --endpoints={}", secured.cluster.endpoints()[0]);
     let command =
         |words: &str| command(program, secured.certificates.path(), &format!("{at} {words}"));
-    until("the cluster supports users", async || command("auth disable").run().status.success())
-        .await;
     let result = |line: &str| {
         let (words, input) = line.split_once(" < ").unwrap_or((line, ""));
         let output = command(words).run_with_input(format!("{input}\n"));

@@ -130,7 +130,7 @@ pub fn delete_all(prev_kv: bool) -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest { key: "key".into(), range_end: "kez".into(), prev_kv }
 }
 
-/// Grants a lease for an hour, as soon as the cluster's feature level allows it.
+/// Grants a lease for an hour, as soon as the member accepts that.
 pub async fn grant(connection: &Connection, id: i64) {
     let request = pb::LeaseGrantRequest { id, ttl: 3600 };
     let grant = async || connection.typed::<()>("/etcdserverpb.Lease/LeaseGrant", &request).await;

@@ -11,7 +11,7 @@ pub const PASSWORD: &str = "correct-horse";
 /// Adds the users, and enables authentication.
 pub async fn add(cluster: &Cluster) {
     let root = Client::new(cluster.endpoints()).unwrap();
-    super::store::until("it supports users", async || root.role_add("team").await.is_ok()).await;
+    root.role_add("team").await.unwrap();
     let perm_type = PermissionType::Readwrite.into();
     let all = Permission { perm_type, key: "\0".into(), range_end: "\0".into() };
     root.role_grant_permission("team", all).await.unwrap();
