@@ -207,8 +207,9 @@ fn check_same_history(survivors: &mut [Survivor<'_>]) -> Result<(), String> {
     for Survivor { path, locked, diagnosis, hides_history, .. } in survivors {
         let marks = Marks::of(locked.disk()).map_err(|why| format!("{}: {why}", path.display()))?;
         *hides_history = !marks.has_name() && diagnosis.needs_others;
-        // A rebuilt list of members may lack its version.
+        // A rebuilt list of members may lack its version, and an empty log has no history.
         let stored = server::read_members(locked.disk().path()).ok().flatten();
+        let stored = stored.filter(|_| marks.has_name() || *hides_history);
         let refoundings = stored.map(|cluster| cluster.known.refoundings());
         let differs = |(_, other, count): &&(&Path, Marks, Option<u64>)| {
             let has_other_count = refoundings.zip(*count).is_some_and(|(one, other)| one != other);
@@ -231,11 +232,10 @@ fn check_same_history(survivors: &mut [Survivor<'_>]) -> Result<(), String> {
 /// Returns a warning if another directory is not known to share the history of `best`.
 fn doubt_of_history(best: &Survivor<'_>, survivors: &[Survivor<'_>]) -> Option<String> {
     let other = survivors.iter().find(|it| it.hides_history && it.path != best.path)?;
+    let (other, best) = (other.path.display(), best.path.display());
     Some(format!(
-        "Warning: corruption hides the history of {}. If {} is from a trial or from an earlier \
-         cluster, it lacks that directory's writes; then leave it out.",
-        other.path.display(),
-        best.path.display()
+        "Warning: corruption hides the history of {other}, which may have other writes than {best}. \
+         Leave {best} out if it is from a trial or from an earlier cluster."
     ))
 }
 

@@ -6,6 +6,7 @@ use std::path::Path;
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind};
 use crate::support::command::{Run as _, assert_prints, client, put, raft_kv, run, stdout};
+use crate::support::store::until;
 
 #[test]
 fn recovery_refuses_the_directory_of_a_trial_restore() {
@@ -65,6 +66,27 @@ fn recovery_accepts_a_copy_from_before_the_first_checkpoint() {
         cluster.members[0].terminate();
         let output = run(&[], &format!("recover {} {}", copy.display(), live.display())).await;
         assert_prints(&output, true, &[&format!("{} is the most up to date", live.display())]);
+    });
+}
+
+#[test]
+fn recovery_accepts_the_empty_log_of_a_wiped_member_beside_a_restored_one() {
+    block_on(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 2, &[]).await;
+        let file = cluster.folder().join("snapshot.db");
+        let endpoint = format!("--endpoints={}", cluster.members[0].endpoint());
+        raft_kv("snapshot save").arg(&file).arg(endpoint).succeeds();
+        for member in &mut cluster.members {
+            member.kill();
+            std::fs::remove_dir_all(member.data_dir()).unwrap();
+        }
+        let [restored, wiped] = &mut cluster.members[..] else { unreachable!() };
+        raft_kv("snapshot restore").arg(&file).args(restored.restore_flags()).succeeds();
+        let earlier = wiped.log().len();
+        wiped.start();
+        until("it has a log", async || wiped.log()[earlier..].contains("waiting for a")).await;
+        wiped.kill();
+        raft_kv("recover").arg(restored.data_dir()).arg(wiped.data_dir()).succeeds();
     });
 }
 
