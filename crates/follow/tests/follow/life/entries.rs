@@ -5,7 +5,7 @@ use crate::machine::{Operation, Request};
 use crate::operators::Order;
 use crate::rules::keys;
 use crate::world::World;
-use replica::Following;
+use replica::{FeatureLevel, Following, takeover_skip};
 use std::time::Duration;
 use store::View;
 use tokio::time::Instant;
@@ -140,7 +140,12 @@ impl World {
         }
         // Both skip the same number of revisions, so only clocks could order two such promotions.
         let known = before.successor.map_or(0, |it| it.generation).max(before.generation());
-        if other.following().was_source_lost && known < other.following().generation() {
+        let unseen = other.following().generation() - known;
+        // A restore keeps the generation of such a promotion, but no other sign of it.
+        let is_restored_failover = life.restored_at.is_some()
+            && !is_in_contact
+            && unseen >= takeover_skip(FeatureLevel::LATEST);
+        if other.following().was_source_lost && unseen > 0 || is_restored_failover {
             life.newest = None;
         }
     }
