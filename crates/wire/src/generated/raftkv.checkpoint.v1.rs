@@ -367,6 +367,11 @@ pub struct Following {
     /// A recent position of the source, by which a restore of it is recognized.
     #[prost(message, optional, tag = "26")]
     pub source_position: ::core::option::Option<SourcePosition>,
+    /// The highest generation that the cluster knew before it followed a lower one.
+    /// A promotion without the source exceeds it; a planned one must not, because
+    /// the source could then not exceed that promotion.
+    #[prost(int64, tag = "27")]
+    pub abandoned_generation: i64,
 }
 /// Nested message and enum types in `Following`.
 pub mod following {

@@ -18,6 +18,9 @@ pub const CONTACT_TIME: Duration = Duration::from_secs(20);
 impl World {
     /// Checks the committed states after an entry that was not void.
     pub fn check_entry(&self, side: Side, entry: &Entry, before: &Following) {
+        let known = before.successor.map_or(0, |it| it.generation).max(before.generation());
+        let highest = self.life().side(side).known_generation.max(known);
+        self.life().side(side).known_generation = highest;
         match entry {
             Entry::Client(request) => self.note_request(side, request),
             Entry::Follow(step) => self.check_step_of_pair(side, step, before),
@@ -139,8 +142,7 @@ impl World {
             life.side(side).predecessor = None;
         }
         // Both skip the same number of revisions, so only clocks could order two such promotions.
-        let known = before.successor.map_or(0, |it| it.generation).max(before.generation());
-        let unseen = other.following().generation() - known;
+        let unseen = other.following().generation() - life.side(side).known_generation;
         // A restore keeps the generation of such a promotion, but no other sign of it.
         let is_restored_failover = life.restored_at.is_some()
             && !is_in_contact

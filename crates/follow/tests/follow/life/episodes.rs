@@ -205,7 +205,7 @@ impl World {
         }
         let backup = &record.backups[self.below(record.backups.len() as u64) as usize];
         let (mut machine, history) = (backup.machine.copy(), backup.history.clone());
-        (record.history, record.predecessor) = (history, None);
+        (record.history, record.predecessor, record.known_generation) = (history, None, 0);
         life.newest.take_if(|newest| *newest == side);
         (life.may_overlap, life.is_cutover_overruled) = (true, true);
         life.restored_at = Some(Instant::now());

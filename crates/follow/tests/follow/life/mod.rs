@@ -44,6 +44,8 @@ struct Record {
     predecessor: Option<u64>,
     /// The commands since it last became primary.
     orders: Vec<Order>,
+    /// The highest generation that it has known since it was founded or restored.
+    known_generation: i64,
 }
 
 struct Backup {

@@ -34,6 +34,11 @@ impl Following {
         implied_generation(self.promoted_at, self.was_source_lost).max(self.0.generation)
     }
 
+    fn highest_known_generation(&self) -> i64 {
+        let of_successor = self.successor.map_or(0, |it| it.generation);
+        self.generation().max(of_successor).max(self.abandoned_generation)
+    }
+
     /// Returns the id of the cluster at the known URLs: the successor, or else the last source; 0 if
     /// there is none.
     pub fn counterpart(&self) -> u64 {
@@ -55,6 +60,9 @@ impl Following {
     pub(super) fn start(&mut self, start: &Start, store: &mut Store, auth: &Auth) -> bool {
         let is_changing = matches!(self.phase(), Phase::Promoting | Phase::TakingOver);
         let (had_taken_over, first_attempt) = (self.was_source_lost, self.first_attempt);
+        // A standby that began with `--follow` knows its source's generation only by the revisions.
+        let discarded = if start.discards { store.revision().0 } else { 0 };
+        let known = self.highest_known_generation().max(discarded);
         match start.attach {
             _ if is_changing => return false,
             None if self.counterpart() == 0 => return false,
@@ -80,6 +88,9 @@ impl Following {
         }
         let kept = if start.attach.is_some() { 0 } else { self.0.generation };
         self.0.generation = start.generation.max(kept);
+        if start.attach.is_some() && known > start.generation {
+            self.0.abandoned_generation = known;
+        }
         if !start.urls.is_empty() {
             self.0.urls.clone_from(&start.urls);
         }
@@ -114,8 +125,8 @@ impl Following {
         if session != self.session || self.phase() != Phase::Fenced {
             return false;
         }
+        let known = self.highest_known_generation();
         let (own, successor) = (store.revision().0, self.0.successor.take());
-        let known = successor.map_or(0, |it| it.generation).max(self.generation());
         let skip = takeover_skip(FeatureLevel::SWITCHOVER);
         store.compact_up_to(own.max(known).saturating_add(skip));
         self.0.source = successor.map_or(self.source, |it| it.cluster);
@@ -132,6 +143,23 @@ impl Following {
 mod tests {
     use super::*;
     use wire::log::Attach;
+
+    #[test]
+    fn takeover_exceeds_a_generation_from_before_the_source_was_restored() {
+        let (known, mut store) = (5 * takeover_skip(FeatureLevel::LATEST), Store::new());
+        let phase = Phase::Following.into();
+        let mut following =
+            Following(pb::Following { phase, generation: known, ..Default::default() });
+        for generation in [9, 7] {
+            let attach = Some(Attach { source: 1, revision: 1, first_attempt: 20 });
+            let start = Start { attach, generation, discards: true, ..Start::default() };
+            assert!(following.start(&start, &mut store, &Auth::default()));
+            assert_eq!(following.generation(), generation);
+        }
+        following.0.partial = None;
+        assert!(following.take_over(FeatureLevel::LATEST, &mut store));
+        assert!(following.generation() > known);
+    }
 
     #[test]
     fn following_after_a_takeover_gives_up_its_fence_but_never_the_operators() {
