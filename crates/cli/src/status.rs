@@ -2,7 +2,7 @@
 
 mod output;
 mod own_certificate;
-mod survey;
+pub(crate) mod survey;
 #[cfg(test)]
 mod tests;
 
