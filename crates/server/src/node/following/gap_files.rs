@@ -59,7 +59,7 @@ pub(super) async fn save(disk: &FileDisk, name: &str, keys: Absent<'_>) -> Resul
         lost_values,
         file = %path.display(),
         "skipping changes that the source has compacted; if it has lost writes, import this file \
-         and any others of its revision, at any member"
+         and those that other members have saved for its revision"
     );
     Ok(())
 }
