@@ -1,7 +1,10 @@
 //! Combines the surviving data directories of a cluster, and creates a new cluster from the most
 //! up-to-date one.
 
-use replica::{CorruptValues, Marks, corrupt_values};
+mod histories;
+
+use histories::Histories;
+use replica::{CorruptValues, corrupt_values};
 use replica::{Diagnosis, StorageError, combine, diagnose, readable_after, repair_like_a_start};
 use server::PeerAddresses;
 use server::cluster::{Cluster, label};
@@ -49,8 +52,6 @@ struct Survivor<'a> {
     can_start: bool,
     /// Whether its member was excluded as stale, or for having another history.
     is_excluded: bool,
-    /// Whether corruption hides the name of its history, which may differ from that of the others.
-    hides_history: bool,
     /// The data files with corrupt values, which a start does not read.
     values: Vec<CorruptValues>,
     /// The key and the revision of each value that was found in no directory, as a message names
@@ -72,12 +73,12 @@ pub fn run(options: &Options) -> ExitCode {
 fn recover(options: &Options) -> Result<(), String> {
     let print = |line: String| _ = cli::print(line + "\n");
     let mut survivors = read_all(options)?;
-    let conflict = check_none_removed(&survivors).and_then(|()| check_same_history(&mut survivors));
-    if conflict.is_ok() {
+    let histories = check_none_removed(&survivors).and_then(|()| Histories::compare(&survivors));
+    if histories.is_ok() {
         predict_all(&mut survivors)?;
     }
     survivors.iter().map(Survivor::line).for_each(print);
-    conflict?;
+    let histories = histories?;
     // The order of positions is Raft's: the log that is most up to date has all that the others have committed.
     // Of two that reach as far, the log of a member that was outvoted may hold an entry that has changed.
     let best = survivors
@@ -89,12 +90,15 @@ fn recover(options: &Options) -> Result<(), String> {
         })
         .expect("one is required");
     let path = best.path.display();
-    let discarded = [readable_data_lost(best, &survivors)?, values_lost(best)];
+    let mut doubt = histories.doubt(best.path);
+    // Every trial is a restored or recovered cluster.
+    let of_trial = doubt.take_if(|_| best.cluster.known.refoundings() > 0);
+    let of_trial = of_trial.map(|it| it + " Otherwise add --discard-readable-data.");
+    let discarded = [readable_data_lost(best, &survivors)?, values_lost(best), of_trial];
     let discarded = discarded.into_iter().flatten().reduce(|one, other| format!("{one}\n{other}"));
-    let doubt = doubt_of_history(best, &survivors);
     let loss = what_may_be_lost(best, &survivors, discarded.is_none() && doubt.is_none());
     print(format!("{path} is the most up to date. {loss}"));
-    doubt.into_iter().for_each(print);
+    doubt.into_iter().for_each(|doubt| print(format!("Warning: {doubt}")));
     if let Some(warning) = server::unchecked_members(&best.cluster, &PeerAddresses::default()) {
         print(format!("Warning: {warning}."));
     }
@@ -198,47 +202,6 @@ fn check_none_removed(survivors: &[Survivor<'_>]) -> Result<(), String> {
     Ok(())
 }
 
-/// Clusters that were founded or restored with equal flags have equal ids.
-fn check_same_history(survivors: &mut [Survivor<'_>]) -> Result<(), String> {
-    if survivors.len() == 1 {
-        return Ok(());
-    }
-    let mut earlier: Vec<(&Path, Marks, Option<u64>)> = Vec::new();
-    for Survivor { path, locked, diagnosis, hides_history, .. } in survivors {
-        let marks = Marks::of(locked.disk()).map_err(|why| format!("{}: {why}", path.display()))?;
-        *hides_history = !marks.has_name() && diagnosis.needs_others;
-        // A rebuilt list of members may lack its version, and an empty log has no history.
-        let stored = server::read_members(locked.disk().path()).ok().flatten();
-        let stored = stored.filter(|_| marks.has_name() || *hides_history);
-        let refoundings = stored.map(|cluster| cluster.known.refoundings());
-        let differs = |(_, other, count): &&(&Path, Marks, Option<u64>)| {
-            let has_other_count = refoundings.zip(*count).is_some_and(|(one, other)| one != other);
-            marks.contradict(other) || has_other_count && !(marks.has_name() && other.has_name())
-        };
-        if let Some((other, ..)) = earlier.iter().find(differs) {
-            return Err(format!(
-                "{} and {} have different histories: the cluster was founded again, restored, or \
-                 started from copies. Each may have writes that the other lacks; pass the \
-                 directories of one history only",
-                other.display(),
-                path.display()
-            ));
-        }
-        earlier.push((path, marks, refoundings));
-    }
-    Ok(())
-}
-
-/// Returns a warning if another directory is not known to share the history of `best`.
-fn doubt_of_history(best: &Survivor<'_>, survivors: &[Survivor<'_>]) -> Option<String> {
-    let other = survivors.iter().find(|it| it.hides_history && it.path != best.path)?;
-    let (other, best) = (other.path.display(), best.path.display());
-    Some(format!(
-        "Warning: corruption hides the history of {other}, which may have other writes than {best}. \
-         Leave {best} out if it is from a trial or from an earlier cluster."
-    ))
-}
-
 fn disks_except(survivors: &[Survivor<'_>], path: &Path) -> Vec<FileDisk> {
     let others = survivors.iter().filter(|other| other.path != path);
     others.map(|other| other.locked.disk().clone()).collect()
@@ -316,7 +279,6 @@ impl Survivor<'_> {
             diagnosis,
             is_completed,
             is_excluded,
-            hides_history: false,
             values,
             lost_values,
         })

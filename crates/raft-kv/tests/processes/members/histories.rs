@@ -34,6 +34,33 @@ fn recovery_refuses_the_directory_of_a_trial_restore() {
 }
 
 #[test]
+fn recovery_doubts_a_hidden_history_unless_a_leader_is_common() {
+    block_on(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let [file, trial, live, copy] =
+            ["snapshot.db", "trial", "live", "copy"].map(|name| cluster.folder().join(name));
+        stdout(client(&cluster, &format!("snapshot save {}", file.display())).await);
+        cluster.members[0].terminate();
+        let restore = |cluster: &Cluster| {
+            let member = &cluster.members[0];
+            std::fs::remove_dir_all(member.data_dir()).unwrap();
+            raft_kv("snapshot restore").arg(&file).args(member.restore_flags()).succeeds();
+        };
+        restore(&cluster);
+        write_and_stop(&mut cluster).await;
+        [&live, &copy].into_iter().for_each(|path| cluster.members[0].copy_data_dir(path));
+        restore(&cluster);
+        cluster.members[0].copy_data_dir(&trial);
+        corrupt_manifests(&live);
+
+        let refusal = raft_kv("recover --new-cluster").arg(&live).arg(&trial).run();
+        assert_prints(&refusal, false, &["hides the history", "Nothing was changed"]);
+        let printed = stdout(raft_kv("recover --new-cluster").arg(&live).arg(&copy).run());
+        assert!(!printed.contains("hides the history"), "{printed}");
+    });
+}
+
+#[test]
 fn recovery_refuses_the_directory_of_a_trial_recovery() {
     block_on(async {
         let mut cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
@@ -95,6 +122,14 @@ fn corrupt_first_entries(data_dir: &Path) {
     let segment = data_dir.join("member/0000000000000001.wal");
     let file = std::fs::File::options().write(true).open(segment).unwrap();
     file.write_all_at(&[0xff; 512], 4096).unwrap();
+}
+
+fn corrupt_manifests(data_dir: &Path) {
+    for file in std::fs::read_dir(data_dir.join("member")).unwrap().map(|it| it.unwrap().path()) {
+        if file.extension().is_some_and(|it| it == "checkpoint") {
+            std::fs::write(file, "corrupt").unwrap();
+        }
+    }
 }
 
 async fn write_and_stop(cluster: &mut Cluster) {

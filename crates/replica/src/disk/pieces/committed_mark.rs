@@ -3,7 +3,7 @@
 use crate::checkpoint::files::pieces::Candidate;
 use crate::disk::storage::{StorageError, of_checkpoints};
 use raft::{EntryKind, Index, Lineage, LogBase, Mark, decode_admission, history_name};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use wal::{Disk, WalError};
 
 /// The newest entry that a directory shows to be committed, with the mark in force there. A log or
@@ -59,6 +59,17 @@ impl Marks {
     /// Returns whether the name of the history is readable.
     pub fn has_name(&self) -> bool {
         self.history != 0
+    }
+
+    /// Returns whether two directories show a common leader. A restored cluster and its source have none.
+    pub fn share_leader(&self, other: &Marks) -> bool {
+        let own = BTreeSet::from_iter(self.leaders());
+        other.leaders().any(|mark| own.contains(&mark))
+    }
+
+    fn leaders(&self) -> impl Iterator<Item = Mark> {
+        let purged = self.checkpoints.iter().flat_map(|base| base.lineage.marks());
+        purged.map(|(_, mark)| mark).chain(self.by_term.values().map(|(_, mark)| *mark))
     }
 
     /// Returns whether two directories are known to have different histories, so that the positions
