@@ -62,7 +62,10 @@ fn watched(host: &impl Host, following: &Following) -> Vec<Rival> {
     }
     let (cluster, common_revision) = (following.source, following.promoted_at);
     let old_source = Some(Rival { cluster, urls: urls(host), common_revision })
-        .filter(|it| cluster != 0 && !it.urls.is_empty() && !following.is_stopped);
+        .filter(|it| !it.urls.is_empty())
+        // The member was restarted without `--follow`.
+        .or_else(|| following.rivals.iter().rfind(|it| it.cluster == cluster).cloned())
+        .filter(|_| cluster != 0 && !following.is_stopped);
     let others = following.rivals.iter().filter(|it| !is_old_source(following, it));
     old_source.into_iter().chain(others.cloned()).collect()
 }

@@ -92,6 +92,22 @@ fn primary_that_returns_with_writes_of_its_own_keeps_and_names_them() {
 }
 
 #[test]
+fn lost_primary_is_fenced_after_its_successor_has_dropped_the_flag() {
+    block_on(async {
+        let (mut first, mut second) = pair(1, 1).await;
+        first.kill();
+        second.succeeds(FAIL_OVER).await;
+        let is_listed = async || second.succeeds("follow status").await.contains("watches");
+        until("the rival is listed", is_listed).await;
+        second.kill();
+        second.cluster.members[0].flags.retain(|it| !it.starts_with("--follow="));
+        second.start();
+        first.start();
+        first.until_state("fenced").await;
+    });
+}
+
+#[test]
 fn fenced_primary_that_takes_over_from_its_lost_successor_is_the_newer_one() {
     block_on(async {
         let mut first = Site::source(Kind::RaftKv, 1, None).await;
