@@ -259,7 +259,7 @@ async fn require_silence_at_peers(host: &impl Host, progress: Progress<'_>) -> R
 fn loss(kept: i64, skip: i64) -> String {
     format!(
         "All writes that the source accepted after revision {kept} are lost, and so are its last changes \
-         of leases and users. The revision rises by {skip} and the history is compacted, so \
+         of leases and users. The revision rises by {skip} or more and the history is compacted, so \
          watchers list again. The source is not fenced until this cluster reaches it: keep it stopped."
     )
 }

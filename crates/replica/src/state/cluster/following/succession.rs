@@ -146,19 +146,22 @@ mod tests {
 
     #[test]
     fn takeover_exceeds_a_generation_from_before_the_source_was_restored() {
-        let (known, mut store) = (5 * takeover_skip(FeatureLevel::LATEST), Store::new());
-        let phase = Phase::Following.into();
-        let mut following =
-            Following(pb::Following { phase, generation: known, ..Default::default() });
-        for generation in [9, 7] {
-            let attach = Some(Attach { source: 1, revision: 1, first_attempt: 20 });
-            let start = Start { attach, generation, discards: true, ..Start::default() };
-            assert!(following.start(&start, &mut store, &Auth::default()));
-            assert_eq!(following.generation(), generation);
+        let (known, phase) = (5 * takeover_skip(FeatureLevel::LATEST), Phase::Following.into());
+        for (generation, revision) in [(known, 2), (0, known)] {
+            let mut following =
+                Following(pb::Following { phase, generation, ..Default::default() });
+            let mut store = Store::new();
+            store.compact_up_to(revision);
+            for generation in [9, 7] {
+                let attach = Some(Attach { source: 1, revision: 1, first_attempt: 20 });
+                let start = Start { attach, generation, discards: true, ..Start::default() };
+                assert!(following.start(&start, &mut store, &Auth::default()));
+                assert_eq!(following.generation(), generation);
+            }
+            following.0.partial = None;
+            assert!(following.take_over(FeatureLevel::LATEST, &mut store));
+            assert!(following.generation() > known);
         }
-        following.0.partial = None;
-        assert!(following.take_over(FeatureLevel::LATEST, &mut store));
-        assert!(following.generation() > known);
     }
 
     #[test]
