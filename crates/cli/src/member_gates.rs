@@ -1,18 +1,18 @@
 //! The commands `member wait` and `member can-stop`, on which a rolling restart depends. Both end
 //! with a test entry, so that they do not trust the state of a few seconds ago.
 
+mod slow_votes;
+
 use std::time::{Duration, Instant};
 
-use findings::{Member, Survey};
 use proto::members::{HealthReport, MemberHealth, MemberState, MemberStatus};
 use proto::texts;
-use raft_kv_client::{Client, Code, Error};
+use raft_kv_client::{Code, Error};
 
 use crate::failure::Failure;
 use crate::member_status::{Row, has_caught_up, problem_of};
 use crate::observers::{Observers, Shared, has_quorum, require_one_cluster, sees_all};
 use crate::session::Session;
-use crate::status::survey;
 use crate::stdio::print_error;
 
 /// Time for which a member is waited for that is not listed, or does not answer.
@@ -29,8 +29,8 @@ pub(crate) async fn can_stop(session: &Session, name: &str, reserves: bool) -> R
              `raft-kv member wait` for each of the others",
         ));
     };
-    if suffices(&report) && runs_several_releases(&client).await {
-        check_slow_disks(&survey::take(session).await?, named(&report, name)?.id)?;
+    if suffices(&report) {
+        slow_votes::check(session, &client, named(&report, name)?.id).await?;
     }
     if reserves && suffices(&report) {
         let id = named(&report, name)?.id;
@@ -49,37 +49,6 @@ pub(crate) async fn can_stop(session: &Session, name: &str, reserves: bool) -> R
         "{name} cannot be stopped, because the others are not known to form a quorum: {}{advice}",
         report.summary
     )))
-}
-
-/// Returns false at a peer port, which has no overview.
-async fn runs_several_releases(client: &Client) -> bool {
-    let members = client.overview().await.unwrap_or_default().members;
-    let mut versions = members.iter().map(|it| &it.version).filter(|it| !it.is_empty());
-    versions.next().is_some_and(|first| versions.any(|it| it != first))
-}
-
-/// Fails if a candidate of release 0.2.0 may need a vote from a slow disk, for which it does not wait.
-/// The command decides this, because an endpoint of that release knows no slow disks.
-fn check_slow_disks(survey: &Survey, stopped: u64) -> Result<(), Failure> {
-    let voters = survey.members.iter().filter(|it| it.peer.is_voter);
-    let works = |id| survey.health.members.iter().any(|it| it.id == id && it.ailment.is_empty());
-    let is_slow = |id| survey.faults.iter().any(|it| it.member_id == id && it.name == "disk_slow");
-    let others = voters.clone().filter(|it| it.peer.id != stopped && works(it.peer.id));
-    let (slow, fast): (Vec<&Member>, Vec<&Member>) = others.partition(|it| is_slow(it.peer.id));
-    match slow.first().zip(fast.iter().find(|it| it.part.is_older)) {
-        Some((slow, older)) if 2 * fast.len() <= voters.count() => Err(Failure::error(format!(
-            "{} cannot be stopped, because the others may elect no leader: the disk of {} is slow, \
-             and {} runs an older release, which does not wait for a slow vote",
-            survey.name_of(stopped),
-            slow.peer.name,
-            older.peer.name
-        ))
-        .with_hint(
-            "Retry when that disk is fast. If you stop the member now, writes may \
-             wait until it runs again.",
-        )),
-        _ => Ok(()),
-    }
 }
 
 /// Fails unless the stop of a member is reserved, or is refused for another reason.
@@ -207,28 +176,6 @@ fn find<'a>(members: &'a [MemberStatus], name: &str, was_gone: &mut bool) -> Fou
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn stop_is_refused_only_if_an_older_voter_needs_a_slow_one() {
-        // Each letter is a member: new, older, slow, down, or an older learner. The first one stops.
-        let passes = |members: &str| {
-            let mut survey = Survey::default();
-            for (id, kind) in (1..).zip(members.chars()) {
-                let (mut member, mut health) = (Member::default(), MemberHealth::default());
-                (member.peer.id, member.peer.is_voter, health.id) = (id, kind != 'l', id);
-                member.part.is_older = "ol".contains(kind);
-                health.ailment = if kind == 'd' { "unreachable" } else { "" }.to_owned();
-                let mut fault = proto::status::Fault::default();
-                (fault.member_id, fault.name) = (id, "disk_slow".to_owned());
-                survey.faults.extend((kind == 's').then_some(fault));
-                survey.members.push(member);
-                survey.health.members.push(health);
-            }
-            check_slow_disks(&survey, 1).is_ok()
-        };
-        assert_eq!(["oos", "nos", "oonss", "oonsd"].map(passes), [false; 4]);
-        assert_eq!(["oon", "soo", "ons", "oss", "onsl", "oonns"].map(passes), [true; 6]);
-    }
 
     #[test]
     fn wait_follows_a_name_to_its_replacement() {

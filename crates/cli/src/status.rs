@@ -2,7 +2,7 @@
 
 mod output;
 mod own_certificate;
-pub(crate) mod survey;
+mod survey;
 #[cfg(test)]
 mod tests;
 

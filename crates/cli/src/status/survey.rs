@@ -19,7 +19,7 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) const NOTICE_SECONDS_MAX: i64 = 30 * 24 * 3600;
 
 /// Takes the survey at the endpoint with the best view.
-pub(crate) async fn take(session: &Session) -> Result<Survey, Failure> {
+pub(super) async fn take(session: &Session) -> Result<Survey, Failure> {
     let (client, _) = Observers::new(session)?.ask(false, sees_all).await.map_err(explain)?;
     let response = match client.cluster_status(true).await {
         Err(error) if error.code() == Code::Unimplemented => at_older(&client).await,
