@@ -34,7 +34,8 @@ pub struct Options {
     /// Make the most up-to-date member the only member of a new cluster; this cannot be undone
     #[arg(long)]
     new_cluster: bool,
-    /// Create the new cluster even if that discards corrupt values, or readable data behind corruption
+    /// Create the new cluster even if that discards corrupt values, readable data behind corruption,
+    /// or a history that corruption hides
     #[arg(long, requires = "new_cluster")]
     discard_readable_data: bool,
 }
@@ -90,15 +91,16 @@ fn recover(options: &Options) -> Result<(), String> {
         })
         .expect("one is required");
     let path = best.path.display();
-    let mut doubt = histories.doubt(best.path);
+    let doubt = histories.doubt(best.path);
     // Every trial is a restored or recovered cluster.
-    let of_trial = doubt.take_if(|_| best.cluster.known.refoundings() > 0);
-    let of_trial = of_trial.map(|it| it + " Otherwise add --discard-readable-data.");
+    let of_trial = (doubt.is_some() && best.cluster.known.refoundings() > 0).then(|| {
+        format!("{path} may be a trial. If it is not, use --new-cluster --discard-readable-data.")
+    });
     let discarded = [readable_data_lost(best, &survivors)?, values_lost(best), of_trial];
     let discarded = discarded.into_iter().flatten().reduce(|one, other| format!("{one}\n{other}"));
     let loss = what_may_be_lost(best, &survivors, discarded.is_none() && doubt.is_none());
-    print(format!("{path} is the most up to date. {loss}"));
     doubt.into_iter().for_each(|doubt| print(format!("Warning: {doubt}")));
+    print(format!("{path} is the most up to date. {loss}"));
     if let Some(warning) = server::unchecked_members(&best.cluster, &PeerAddresses::default()) {
         print(format!("Warning: {warning}."));
     }
@@ -313,6 +315,11 @@ impl Survivor<'_> {
         Ok(())
     }
 
+    /// Returns whether it counts towards a majority. A member with an empty log may have been wiped.
+    fn counts(&self) -> bool {
+        !self.is_excluded && self.diagnosis.has.index.0 > 0
+    }
+
     fn line(&self) -> String {
         let has = self.diagnosis.has;
         let member = label(&self.cluster.known, self.cluster.own.into());
@@ -362,7 +369,7 @@ fn lock(path: &Path, may_write: bool) -> Result<LockedDisk<FileDisk>, Box<dyn st
 fn what_may_be_lost(best: &Survivor<'_>, survivors: &[Survivor<'_>], keeps_all: bool) -> String {
     let members = &best.cluster.known;
     let is_whole = |id| {
-        let mut whole = survivors.iter().filter(|it| it.diagnosis.is_whole() && !it.is_excluded);
+        let mut whole = survivors.iter().filter(|it| it.diagnosis.is_whole() && it.counts());
         whole.any(|survivor| id == raft::NodeId::from(survivor.cluster.own))
     };
     let voters = members.present().filter(|member| !member.is_learner).map(|member| member.id);
@@ -371,13 +378,11 @@ fn what_may_be_lost(best: &Survivor<'_>, survivors: &[Survivor<'_>], keeps_all: 
     if 2 * missing.len() < voters.clone().count() {
         let loss = if keeps_all { ", and no data is lost" } else { "" };
         let can_start = |id: &raft::NodeId| {
-            survivors
-                .iter()
-                .any(|it| it.can_start && !it.is_excluded && *id == it.cluster.own.into())
+            survivors.iter().any(|it| it.can_start && it.counts() && *id == it.cluster.own.into())
         };
         let has_copies = disks_of_peers(survivors, best).len() + 1 < survivors.len();
         // Only a running member serves values, and one that replaces its files loses its own.
-        let can_all_run = !has_copies && survivors.iter().all(|it| it.can_start && !it.is_excluded);
+        let can_all_run = !has_copies && survivors.iter().all(|it| it.can_start && it.counts());
         let is_enough = 2 * voters.clone().filter(can_start).count() > voters.count()
             && (can_all_run || survivors.iter().all(|it| it.values.is_empty()));
         let advice = if is_enough {

@@ -50,13 +50,17 @@ fn recovery_doubts_a_hidden_history_unless_a_leader_is_common() {
         write_and_stop(&mut cluster).await;
         [&live, &copy].into_iter().for_each(|path| cluster.members[0].copy_data_dir(path));
         restore(&cluster);
+        write_and_stop(&mut cluster).await;
         cluster.members[0].copy_data_dir(&trial);
         corrupt_manifests(&live);
-
-        let refusal = raft_kv("recover --new-cluster").arg(&live).arg(&trial).run();
-        assert_prints(&refusal, false, &["hides the history", "Nothing was changed"]);
-        let printed = stdout(raft_kv("recover --new-cluster").arg(&live).arg(&copy).run());
+        let printed = stdout(raft_kv("recover").arg(&live).arg(&copy).run());
         assert!(!printed.contains("hides the history"), "{printed}");
+
+        corrupt_first_entries(&live);
+        let refusal = raft_kv("recover --new-cluster").arg(&live).arg(&trial).run();
+        assert_prints(&refusal, false, &["may be a trial", "Nothing was changed"]);
+        let mut forced = raft_kv("recover --new-cluster --discard-readable-data");
+        assert_prints(&forced.arg(&live).arg(&trial).run(), true, &["hides the history"]);
     });
 }
 
@@ -113,7 +117,8 @@ fn recovery_accepts_the_empty_log_of_a_wiped_member_beside_a_restored_one() {
         wiped.start();
         until("it has a log", async || wiped.log()[earlier..].contains("waiting for a")).await;
         wiped.kill();
-        raft_kv("recover").arg(restored.data_dir()).arg(wiped.data_dir()).succeeds();
+        let output = raft_kv("recover").arg(restored.data_dir()).arg(wiped.data_dir()).run();
+        assert_prints(&output, true, &["Missing or corrupt voters: m2"]);
     });
 }
 
