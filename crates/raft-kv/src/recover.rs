@@ -94,11 +94,14 @@ fn recover(options: &Options) -> Result<(), String> {
     let doubt = histories.doubt(best.path);
     // Every trial is a restored or recovered cluster.
     let of_trial = (doubt.is_some() && best.cluster.known.refoundings() > 0).then(|| {
-        format!("{path} may be a trial. If it is not, use --new-cluster --discard-readable-data.")
+        format!(
+            "{path} may be from a trial restore or recovery. If it is not, use \
+             --new-cluster --discard-readable-data."
+        )
     });
     let discarded = [readable_data_lost(best, &survivors)?, values_lost(best), of_trial];
     let discarded = discarded.into_iter().flatten().reduce(|one, other| format!("{one}\n{other}"));
-    let loss = what_may_be_lost(best, &survivors, discarded.is_none() && doubt.is_none());
+    let loss = what_may_be_lost(best, &survivors, discarded.is_none(), doubt.is_some());
     doubt.into_iter().for_each(|doubt| print(format!("Warning: {doubt}")));
     print(format!("{path} is the most up to date. {loss}"));
     if let Some(warning) = server::unchecked_members(&best.cluster, &PeerAddresses::default()) {
@@ -366,7 +369,12 @@ fn lock(path: &Path, may_write: bool) -> Result<LockedDisk<FileDisk>, Box<dyn st
 }
 
 /// Says whether the members that are not there could have committed anything by themselves.
-fn what_may_be_lost(best: &Survivor<'_>, survivors: &[Survivor<'_>], keeps_all: bool) -> String {
+fn what_may_be_lost(
+    best: &Survivor<'_>,
+    survivors: &[Survivor<'_>],
+    keeps_all: bool,
+    is_doubted: bool,
+) -> String {
     let members = &best.cluster.known;
     let is_whole = |id| {
         let mut whole = survivors.iter().filter(|it| it.diagnosis.is_whole() && it.counts());
@@ -376,7 +384,16 @@ fn what_may_be_lost(best: &Survivor<'_>, survivors: &[Survivor<'_>], keeps_all: 
     let missing: Vec<String> =
         voters.clone().filter(|id| !is_whole(*id)).map(|id| label(members, id)).collect();
     if 2 * missing.len() < voters.clone().count() {
-        let loss = if keeps_all { ", and no data is lost" } else { "" };
+        if is_doubted {
+            return "If these directories have one history, they hold a majority of its voters."
+                .to_owned();
+        }
+        // Nothing shows that a copy lacks the later writes of its member.
+        let loss = if keeps_all {
+            ", and no data is lost. That assumes that none is a stale copy"
+        } else {
+            ""
+        };
         let can_start = |id: &raft::NodeId| {
             survivors.iter().any(|it| it.can_start && it.counts() && *id == it.cluster.own.into())
         };

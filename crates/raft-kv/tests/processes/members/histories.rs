@@ -58,7 +58,7 @@ fn recovery_doubts_a_hidden_history_unless_a_leader_is_common() {
 
         corrupt_first_entries(&live);
         let refusal = raft_kv("recover --new-cluster").arg(&live).arg(&trial).run();
-        assert_prints(&refusal, false, &["may be a trial", "Nothing was changed"]);
+        assert_prints(&refusal, false, &["may be from a trial", "Nothing was changed"]);
         let mut forced = raft_kv("recover --new-cluster --discard-readable-data");
         assert_prints(&forced.arg(&live).arg(&trial).run(), true, &["hides the history"]);
     });
@@ -97,6 +97,7 @@ fn recovery_accepts_a_copy_from_before_the_first_checkpoint() {
         cluster.members[0].terminate();
         let output = run(&[], &format!("recover {} {}", copy.display(), live.display())).await;
         assert_prints(&output, true, &[&format!("{} is the most up to date", live.display())]);
+        assert_prints(&raft_kv("recover").arg(&copy).run(), true, &["none is a stale copy"]);
     });
 }
 
