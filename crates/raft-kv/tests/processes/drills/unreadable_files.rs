@@ -19,7 +19,9 @@ use crate::support::store::until;
 const VALUES: usize = 96;
 /// Time within which a read gets its value from a peer.
 const READ_TIME: Duration = Duration::from_secs(3);
-/// Time for the scrub to reach the file and to abandon it, and for the repair.
+/// Time for two passes of the scrub, whose low priority leaves it little CPU time beside other drills.
+const SCRUB_TIME: Duration = Duration::from_secs(180);
+/// Time for the repair of a file that was found.
 const REPAIR_TIME: Duration = Duration::from_secs(30);
 
 /// Takes a lease on a file, so that each `open` of it hangs. Linux breaks the lease after 45 s.
@@ -61,8 +63,11 @@ pub async fn round(drill: &mut Drill, random: &mut SplitMix64) {
     let file = newest_file_with(&drill.site.member(machine).files_dir(), &key(0).repeat(3));
     let faulty = identity(&file);
     drill.journal.note(format!("{file:?} is unreadable; hangs: {hangs}, scrub: {is_scrubbed}"));
+    let logged = drill.site.member(machine).log().len();
     let _lease = make_unreadable(&file, hangs).await;
-    if !is_scrubbed {
+    if is_scrubbed {
+        until_scrubbed(drill, machine, logged).await;
+    } else {
         let read = tokio::time::timeout(READ_TIME + drill.settings.slack, client.get(key(0))).await;
         let found = read.expect("a peer supplies the value in time").unwrap();
         assert!(found.kvs[0].value == value(0), "{} has a wrong value", key(0));
@@ -73,6 +78,15 @@ pub async fn round(drill: &mut Drill, random: &mut SplitMix64) {
         let found = client.get(key(n)).await.unwrap();
         assert!(found.kvs[0].value == value(n), "{} has a wrong value", key(n));
     }
+}
+
+/// Waits until the member has found a corrupt file, or the scrub has made a whole pass.
+async fn until_scrubbed(drill: &Drill, machine: usize, logged: usize) {
+    let is_done = async || {
+        let log = drill.site.member(machine).log().split_off(logged);
+        log.contains("found a corrupt file") || log.matches("disk scrub").count() >= 2
+    };
+    drill.within(SCRUB_TIME, "the scrub reaches the file", is_done).await;
 }
 
 fn key(number: usize) -> String {
