@@ -80,16 +80,7 @@ fn recover(options: &Options) -> Result<(), String> {
     }
     survivors.iter().map(Survivor::line).for_each(print);
     let histories = histories?;
-    // The order of positions is Raft's: the log that is most up to date has all that the others have committed.
-    // Of two that reach as far, the log of a member that was outvoted may hold an entry that has changed.
-    let best = survivors
-        .iter()
-        .rev()
-        .max_by_key(|one| {
-            let is_intact = !one.is_completed && one.values.is_empty();
-            (one.diagnosis.has, one.diagnosis.is_whole(), is_intact, Reverse(one.lost_values.len()))
-        })
-        .expect("one is required");
+    let best = most_up_to_date(&survivors);
     let path = best.path.display();
     let doubt = histories.doubt(best.path);
     // Every trial is a restored or recovered cluster.
@@ -132,6 +123,19 @@ fn recover(options: &Options) -> Result<(), String> {
          all clients that watch, because lost revisions will be reused."
     ));
     Ok(())
+}
+
+fn most_up_to_date<'a>(survivors: &'a [Survivor<'a>]) -> &'a Survivor<'a> {
+    // The order of positions is Raft's: the log that is most up to date has all that the others have committed.
+    // Of two that reach as far, the log of a member that was outvoted may hold an entry that has changed.
+    survivors
+        .iter()
+        .rev()
+        .max_by_key(|one| {
+            let is_intact = !one.is_completed && one.values.is_empty();
+            (one.diagnosis.has, one.diagnosis.is_whole(), is_intact, Reverse(one.lost_values.len()))
+        })
+        .expect("one is required")
 }
 
 fn read_all(options: &Options) -> Result<Vec<Survivor<'_>>, String> {
