@@ -39,9 +39,9 @@ const LEASE_TTL: i64 = 86_400;
 const FILLERS_MAX: usize = 1000;
 
 #[test]
-#[ignore = "needs a binary of commit e82f739a in RAFT_KV_BINARY_E82F739A"]
-fn rolling_upgrade_from_e82f739a_loses_nothing() {
-    run_alone(upgrade_from(&binary("e82f739a"), FeatureLevel(19)));
+#[ignore = "needs a binary of commit 5414af84 in RAFT_KV_BINARY_5414AF84"]
+fn rolling_upgrade_from_5414af84_loses_nothing() {
+    run_alone(upgrade_from(&binary("5414af84"), FeatureLevel(19)));
 }
 
 #[test]
