@@ -355,7 +355,7 @@ impl Following {
             return true;
         }
         // The copy may be from before the source's own promotion.
-        let last = store.revision().0.max(self.0.generation).max(self.abandoned_generation);
+        let last = store.revision().0.max(self.highest_known_generation());
         store.compact_up_to(last.saturating_add(takeover_skip(level)));
         if level >= FeatureLevel::SWITCHOVER {
             self.0.generation = store.revision().0;

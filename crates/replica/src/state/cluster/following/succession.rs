@@ -34,7 +34,7 @@ impl Following {
         implied_generation(self.promoted_at, self.was_source_lost).max(self.0.generation)
     }
 
-    fn highest_known_generation(&self) -> i64 {
+    pub(super) fn highest_known_generation(&self) -> i64 {
         let of_successor = self.successor.map_or(0, |it| it.generation);
         self.generation().max(of_successor).max(self.abandoned_generation)
     }
