@@ -29,8 +29,12 @@ pub(crate) async fn can_stop(session: &Session, name: &str, reserves: bool) -> R
              `raft-kv member wait` for each of the others",
         ));
     };
-    if suffices(&report) {
-        slow_votes::check(session, &client, named(&report, name)?.id).await?;
+    if suffices(&report)
+        && let Some(members) = slow_votes::members_during_upgrade(&client).await?
+    {
+        slow_votes::check(session, &members, named(&report, name)?.id).await?;
+        // That check can take seconds, in which another member may have failed.
+        report = client.cluster_health(true).await?;
     }
     if reserves && suffices(&report) {
         let id = named(&report, name)?.id;

@@ -15,6 +15,8 @@ use crate::failure::Failure;
 use crate::session::Session;
 use crate::stdio::print_error;
 
+/// The time for a call at a member's advertised URL, which this machine may be unable to reach.
+pub(crate) const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The wait for a response, after which a second connection checks the endpoint's port.
 const PROBE_DELAY: Duration = Duration::from_millis(100);
 

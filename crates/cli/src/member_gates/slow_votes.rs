@@ -2,30 +2,43 @@
 //! vote. The command decides this, because an endpoint of that release knows no slow disks.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use findings::{Member, Survey};
-use raft_kv_client::Client;
+use proto::monitor::Peer;
+use raft_kv_client::{Client, Code, Error};
 use tasks::join_few;
 
 use crate::failure::Failure;
+use crate::observers::MEMBER_TIMEOUT;
 use crate::session::Session;
 use crate::stdio::print_error;
 
-/// The time for a call at one URL, which this machine may be unable to reach.
-const URL_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Checks the view of each upgraded member, if the members run different releases.
-pub(super) async fn check(session: &Session, client: &Client, stopped: u64) -> Result<(), Failure> {
-    // A peer port has no overview.
-    let members = client.overview().await.unwrap_or_default().members;
+/// Returns the members if they are known to run different releases.
+pub(super) async fn members_during_upgrade(client: &Client) -> Result<Option<Vec<Peer>>, Error> {
+    let members = match client.overview().await {
+        Err(error) if error.code() == Code::Unimplemented => {
+            print_error(
+                "Warning: cannot check for slow disks at a peer port; use client URLs while members \
+                 of release 0.2.0 run.",
+            );
+            return Ok(None);
+        }
+        overview => overview?.members,
+    };
     let versions = members.iter().map(|it| &it.version).filter(|it| !it.is_empty());
-    if BTreeSet::from_iter(versions).len() <= 1 {
-        return Ok(());
-    }
+    let differ = BTreeSet::from_iter(versions).len() > 1;
+    Ok(differ.then_some(members))
+}
+
+/// Checks the view of each upgraded member.
+pub(super) async fn check(
+    session: &Session,
+    members: &[Peer],
+    stopped: u64,
+) -> Result<(), Failure> {
     let urls = members.iter().flat_map(|it| &it.client_urls).chain(&session.endpoints);
     let ask = async |url: &String| {
-        let client = session.client_of_with_timeout(url, URL_TIMEOUT).ok()?;
+        let client = session.client_of_with_timeout(url, MEMBER_TIMEOUT).ok()?;
         let survey = Survey::of(&client.cluster_status(false).await.ok()?);
         members.iter().any(|it| it.id == survey.health.member_id).then_some(survey)
     };

@@ -2,19 +2,15 @@
 //!
 //! A member of release 0.2.0 neither gathers nor supplies parts, so it is called at its client URLs.
 
-use std::time::Duration;
-
 use findings::{Member, Survey};
 use proto::status::{GatherResponse, MemberPart};
 use raft_kv_client::{Client, Code, Error};
 use tasks::join_few;
 
 use crate::failure::Failure;
-use crate::observers::{Observers, sees_all};
+use crate::observers::{MEMBER_TIMEOUT, Observers, sees_all};
 use crate::session::Session;
 
-/// The time for a call at a member's advertised URL, which this machine may be unable to reach.
-const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest time before its expiry at which a certificate is a problem.
 pub(super) const NOTICE_SECONDS_MAX: i64 = 30 * 24 * 3600;
 

@@ -9,6 +9,7 @@ use serde_json::Value;
 use splitmix64::sized;
 
 use crate::support::cluster::{Cluster, Kind, Member};
+use crate::support::command::{Run as _, assert_prints, raft_kv};
 use crate::support::files::freeze;
 use crate::support::http1::Http;
 use crate::support::members::{run, succeeds, votes, with_key};
@@ -100,6 +101,8 @@ fn can_stop_sees_a_pause_at_once_and_refuses_what_it_cannot_know() {
         let mut cluster = led_by_first().await;
         let said = succeeds(&cluster, "member can-stop m1");
         assert_eq!(said, "m1 can be stopped; the others keep a quorum\n");
+        let at_peer = format!("--endpoints={} member can-stop m1", cluster.members[1].peer_url());
+        assert_prints(&raft_kv(&at_peer).run(), true, &["cannot check for slow disks"]);
         cluster.members[2].pause();
         let why = run(&cluster, "member can-stop m1 --dial-timeout=1s").unwrap_err();
         assert!(why.contains("m1 cannot be stopped") && why.contains("m3: it "), "{why}");
