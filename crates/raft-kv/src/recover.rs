@@ -388,10 +388,6 @@ fn what_may_be_lost(
     let missing: Vec<String> =
         voters.clone().filter(|id| !is_whole(*id)).map(|id| label(members, id)).collect();
     if 2 * missing.len() < voters.clone().count() {
-        if is_doubted {
-            return "If these directories have one history, they hold a majority of its voters."
-                .to_owned();
-        }
         // Nothing shows that a copy lacks the later writes of its member.
         let loss = if keeps_all {
             ", and no data is lost. That assumes that none is a stale copy"
@@ -411,6 +407,12 @@ fn what_may_be_lost(
         } else {
             "but a normal start may not restore their corrupt parts. --new-cluster does"
         };
+        if is_doubted {
+            return format!(
+                "Check that these directories have one history. Only then do they hold a majority \
+                 of its voters, {advice}."
+            );
+        }
         return format!(
             "These directories hold a majority of the voters in its member list, {advice}{loss}."
         );

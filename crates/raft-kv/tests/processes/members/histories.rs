@@ -59,6 +59,7 @@ fn recovery_doubts_a_hidden_history_unless_a_leader_is_common() {
         corrupt_first_entries(&live);
         let refusal = raft_kv("recover --new-cluster").arg(&live).arg(&trial).run();
         assert_prints(&refusal, false, &["may be from a trial", "Nothing was changed"]);
+        assert_prints(&refusal, false, &["have one history", "start them normally"]);
         let mut forced = raft_kv("recover --new-cluster --discard-readable-data");
         assert_prints(&forced.arg(&live).arg(&trial).run(), true, &["hides the history"]);
     });
