@@ -36,7 +36,12 @@ impl<'a, F: DiskFile> SegmentWindow<'a, F> {
         let (start, end) = (range.start.min(self.len), range.end.min(self.len));
         if start < self.origin || end > self.origin + self.bytes.len() {
             self.origin = start;
-            self.bytes.resize((end - start).max(WINDOW_BYTES).min(self.len - start), 0);
+            let len = (end - start).max(WINDOW_BYTES).min(self.len - start);
+            // `resize` would copy the old bytes, and is very slow in an unoptimised build.
+            if len > self.bytes.len() {
+                self.bytes = vec![0; len];
+            }
+            self.bytes.truncate(len);
             self.file.read_at(&mut self.bytes, start as u64).inspect_err(|_| self.bytes.clear())?;
         }
         Ok(&self.bytes[start - self.origin..end - self.origin])
