@@ -299,5 +299,6 @@ fn as_json(status: &StatusResponse) -> Object {
         .field("generation", status.generation)
         .field("successor_cluster_id", format!("{:x}", status.successor_cluster_id))
         .field("watched_urls", rival_urls(status))
+        .field("is_source_unwatched", status.is_source_unwatched)
         .field("next_step", &status.next_step)
 }

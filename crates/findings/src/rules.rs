@@ -203,6 +203,9 @@ impl Findings {
             Following::Broken => Some("the cluster has stopped following"),
             Following::Promoting => Some("a promotion has not finished"),
             Following::Fenced => Some("the cluster is fenced, and serves no client"),
+            Following::Promoted if status.is_source_unwatched => {
+                Some("the old primary may accept writes too, and no URL is known to fence it")
+            }
             Following::Following if lags => Some("the copy is over a minute behind its source"),
             _ => None,
         };

@@ -27,6 +27,8 @@ pub enum Cause {
     NoResponse,
     /// The URL leads to this cluster.
     OwnCluster,
+    /// A rival's URL leads to a standby, or to another cluster that is watched.
+    Harmless,
     /// Another cluster responds.
     Replaced,
     /// A process responds, if only by failing the handshake or closing the connection, which is how

@@ -4,7 +4,7 @@
 //! that were promoted from a rival, and the URLs that an operator names at a restored cluster. Standbys
 //! copy the list, so it outlasts switchovers.
 
-use crate::dialling::{is_standby, standby};
+use crate::dialling::is_standby;
 use crate::error::{Cause, Error};
 use crate::fences::FENCE_PAUSE;
 use crate::host::{Connection, Host, State, commit, report, urls};
@@ -12,6 +12,7 @@ use crate::source::{Kind, Source};
 use crate::succession::{DENIED_PAUSE, look_at};
 use proto::follow::StatusResponse;
 use replica::Following;
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use tasks::join_few;
 use tokio::time::sleep;
@@ -60,26 +61,38 @@ fn watched(host: &impl Host, following: &Following) -> Vec<Rival> {
     if !following.is_primary() {
         return Vec::new();
     }
+    let (stored, others): (Vec<Rival>, Vec<Rival>) =
+        following.rivals.iter().cloned().partition(|it| is_old_source(following, it));
+    // A restart may have removed or changed `--follow`, so no URL is dropped.
+    let urls = BTreeSet::from_iter(stored.into_iter().flat_map(|it| it.urls).chain(urls(host)));
     let (cluster, common_revision) = (following.source, following.promoted_at);
-    let old_source = Some(Rival { cluster, urls: urls(host), common_revision })
-        .filter(|it| !it.urls.is_empty())
-        // The member was restarted without `--follow`.
-        .or_else(|| following.rivals.iter().rfind(|it| it.cluster == cluster).cloned())
-        .filter(|_| cluster != 0 && !following.is_stopped);
-    let others = following.rivals.iter().filter(|it| !is_old_source(following, it));
-    old_source.into_iter().chain(others.cloned()).collect()
+    let old_source = Some(Rival { cluster, urls: Vec::from_iter(urls), common_revision })
+        .filter(|it| !it.urls.is_empty() && cluster != 0 && !following.is_stopped);
+    old_source.into_iter().chain(others).collect()
+}
+
+/// Returns whether a lost source should be watched, but has no known URL. Until the feature level allows
+/// the list, only `--follow` names it.
+pub(crate) fn is_source_unwatched(host: &impl Host, following: &Following) -> bool {
+    let is_lost = following.is_primary() && following.was_source_lost && following.source != 0;
+    is_lost
+        && !following.is_stopped
+        && !watched(host, following).iter().any(|it| is_old_source(following, it))
 }
 
 /// Watches all rivals while this cluster is primary.
 pub(crate) async fn watch_all(host: &impl Host) -> Infallible {
-    let work = |following: &Following| (following.session, watched(host, following));
+    // A higher feature level restarts the watches, which then store their rivals.
+    let work = |state: &State| {
+        (state.following().session, watched(host, state.following()), state.can_switch_over())
+    };
     loop {
-        let cluster = host.until(|state| !work(state.following()).1.is_empty()).await.cluster;
-        let current @ (session, rivals) = &work(&cluster.following);
+        let current = work(&host.until(|state| !work(state).1.is_empty()).await);
+        let (session, rivals, _) = &current;
         let watches = rivals.iter().enumerate().map(|numbered| watch(host, numbered, *session));
         tokio::select! {
             biased;
-            _ = host.until(|state| work(state.following()) != *current) => {}
+            _ = host.until(|state| work(state) != current) => {}
             _ = join_few(watches) => {}
         }
         (0..rivals.len()).for_each(|number| host.note_rival(number, None));
@@ -90,14 +103,14 @@ async fn watch(host: &impl Host, (number, rival): (usize, &Rival), session: u64)
     let mut connections = 0;
     loop {
         let following = &host.state().cluster.following;
-        let is_listed =
-            |it: &Rival| (it.cluster, it.common_revision) == (rival.cluster, rival.common_revision);
-        if following.was_source_lost && !following.rivals.iter().any(is_listed) {
+        if following.was_source_lost && !following.rivals.contains(rival) {
             remember(host, rival.clone(), session).await;
         }
         let is_rival = |source: &Source<_>| match source.require_id(rival.cluster) {
             // The machines may have become another cluster, which is harmless or watched itself.
-            Err(_) if source.is_standby || is_known(following, source.cluster) => Err(standby()),
+            Err(_) if source.is_standby || is_known(following, source.cluster) => {
+                Err(Error::Source(Cause::Harmless, "it is a standby or a known cluster".to_owned()))
+            }
             checked => checked,
         };
         connections += 1;
@@ -112,7 +125,8 @@ async fn watch(host: &impl Host, (number, rival): (usize, &Rival), session: u64)
             }
         }
         .await;
-        let is_replaced = error.cause() == Some(Cause::Standby) && is_old_source(following, rival);
+        let is_replaced = matches!(error.cause(), Some(Cause::Standby | Cause::Harmless))
+            && is_old_source(following, rival);
         if is_replaced && !host.state().following().obstacle.is_empty() {
             let _ = report(host, session, Finding::Obstacle(String::new())).await;
         }
@@ -127,7 +141,7 @@ fn failure_to_fence(following: &Following, rival: &Rival, error: &Error) -> Opti
         Cause::Replaced | Cause::Refused | Cause::Denied => true,
         // A restored cluster may share its id with the old primary.
         Cause::OwnCluster => following.source == 0,
-        Cause::NoResponse | Cause::Standby => false,
+        Cause::NoResponse | Cause::Harmless | Cause::Standby => false,
     };
     may_serve.then(|| {
         let error = if rival.cluster == GONE {
@@ -187,10 +201,12 @@ pub(crate) async fn trace_primary(
 
 /// Adds a rival to the list, in place of its outdated entries. The next look repeats a failed attempt.
 pub(crate) async fn remember(host: &impl Host, rival: Rival, session: u64) {
-    let mut rivals = host.state().following().rivals.clone();
+    let following = &host.state().cluster.following;
+    let mut rivals = following.rivals.clone();
     rivals.retain(|it| match it.cluster {
         0 => it.urls != rival.urls,
-        cluster => cluster != rival.cluster || it.common_revision == rival.common_revision,
+        cluster if cluster != rival.cluster => true,
+        _ => it.common_revision == rival.common_revision && !is_old_source(following, it),
     });
     if !rivals.contains(&rival) {
         rivals.drain(..rivals.len().saturating_sub(RIVALS_MAX - 1));

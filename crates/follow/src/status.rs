@@ -2,6 +2,7 @@
 
 use crate::error::{Cause, Error};
 use crate::host::{Contact, Host, State, urls};
+use crate::rivals::is_source_unwatched;
 use crate::source::Kind;
 use proto::follow::{self as pb, StatusResponse};
 use std::collections::BTreeSet;
@@ -68,6 +69,8 @@ pub fn status(host: &impl Host) -> StatusResponse {
             (contact.source_revision, contact.lag.as_millis() as u64);
     }
     status.rivals = following.rivals.iter().map(described).collect();
+    // This is no obstacle, because scripts for release 0.2.0 expect none once `--follow` is removed.
+    status.is_source_unwatched = is_source_unwatched(host, following);
     status.obstacles = obstacles(host, &state, &contact, &status);
     status.next_step = next_step(&state, &contact, &status);
     status
@@ -150,6 +153,10 @@ fn next_step(state: &State, contact: &Contact, status: &StatusResponse) -> Strin
     let following = state.following();
     let cause = contact.failure.as_ref().and_then(Error::cause);
     let text = match status.state() {
+        pb::State::Promoted if status.is_source_unwatched => {
+            "if the old source may return, or is a standby now, restart the members with --follow \
+             and the --follow-* flags for its login. Otherwise run `raft-kv follow stop`"
+        }
         pb::State::Promoted if !following.is_stopped && !status.source_urls.is_empty() => {
             "send all clients here. If the old source will not be a standby, stop it, and then run \
              `raft-kv follow stop`"
@@ -199,6 +206,10 @@ fn next_step(state: &State, contact: &Contact, status: &StatusResponse) -> Strin
 fn step_with_flags(contact: &Contact, status: &StatusResponse) -> Option<&'static str> {
     let cause = contact.failure.as_ref().and_then(Error::cause);
     Some(match status.state() {
+        pb::State::Promoted if status.was_source_lost => {
+            "send all clients here. Until the upgrade has finished, all members need --follow and \
+             the --follow-* flags for the old source, so that they fence it if it returns"
+        }
         pb::State::Promoted if !status.source_urls.is_empty() => {
             "send all clients here. If the old source will not be a standby, stop it, and then \
              restart this cluster's members without --follow"

@@ -70,6 +70,10 @@ pub struct StatusResponse {
     pub committed_index: u64,
     #[prost(message, repeated, tag = "20")]
     pub marks: ::prost::alloc::vec::Vec<Mark>,
+    /// The cluster was promoted without its source, and the responding member has
+    /// no URL at which to fence it. `follow stop` clears this.
+    #[prost(bool, tag = "21")]
+    pub is_source_unwatched: bool,
 }
 /// The random number with which a leader began its term. Two logs whose last
 /// marks up to an index are equal have the same entries up to there.

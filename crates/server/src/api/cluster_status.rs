@@ -174,8 +174,7 @@ fn faults(state: &ReadState, since: Index) -> Vec<pb::Fault> {
     faults
 }
 
-/// Removes the texts that may name the archive, the source or a key. The facts that remain of
-/// following are also among the metrics.
+/// Removes the texts that may name the archive, the source or a key.
 fn redact(part: &mut pb::MemberPart) {
     if let Some(backup) = part.overview.as_mut().and_then(|it| it.backup.as_mut()) {
         (backup.url, backup.error) = Default::default();
@@ -187,6 +186,7 @@ fn redact(part: &mut pb::MemberPart) {
     if let Some(shown) = &mut part.following {
         let all = std::mem::take(shown);
         (shown.state, shown.lag_milliseconds) = (all.state, all.lag_milliseconds);
+        shown.is_source_unwatched = all.is_source_unwatched;
         if !all.obstacles.is_empty() {
             shown.obstacles.push("there is an obstacle that only administrators see".to_owned());
         }

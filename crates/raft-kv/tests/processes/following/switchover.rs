@@ -100,10 +100,37 @@ fn lost_primary_is_fenced_after_its_successor_has_dropped_the_flag() {
         let is_listed = async || second.succeeds("follow status").await.contains("watches");
         until("the rival is listed", is_listed).await;
         second.kill();
-        second.cluster.members[0].flags.retain(|it| !it.starts_with("--follow="));
+        second.cluster.members[0].remove_flag("follow");
         second.start();
         first.start();
         first.until_state("fenced").await;
+    });
+}
+
+#[test]
+fn lost_primary_stays_watched_after_the_flag_has_changed_to_a_standby() {
+    block_on(async {
+        let (mut first, mut second) = pair(1, 1).await;
+        first.kill();
+        second.succeeds(FAIL_OVER).await;
+        let watches = async |site: &Site, count| {
+            site.status().await["watched_urls"].as_array().unwrap().len() == count
+        };
+        until("the rival is listed", async || watches(&second, 1).await).await;
+        let third = second.start_follower(1, &[]).await;
+        second.kill();
+        second.point_at(&third);
+        second.start();
+        until("both URLs are listed", async || watches(&second, 2).await).await;
+        first.start();
+        first.until_state("fenced").await;
+
+        // The standby's response must not hide a server that cannot be fenced.
+        first.kill();
+        std::fs::remove_dir_all(first.cluster.members[0].data_dir()).unwrap();
+        first.cluster.members[0].set_flag("initial-cluster-token", "unrelated");
+        first.start();
+        second.until_obstacle("may accept writes, and cannot be fenced").await;
     });
 }
 

@@ -77,6 +77,58 @@ fn held_primary_warns_of_its_promoted_standby() {
     });
 }
 
+#[test]
+#[ignore = "needs a binary of commit 50e6af11 in RAFT_KV_BINARY_50E6AF11"]
+fn status_reports_a_lost_primary_whose_url_is_unknown() {
+    run_alone(async {
+        const PROBLEM: &str = "the old primary may accept writes too";
+        let (_primary, mut standby) = Box::pin(held_after_failover()).await;
+        stdout(client(&standby, "status").await);
+        standby.members[0].remove_flag("follow");
+        Box::pin(replace(&mut standby, 0, None)).await;
+        for (step, command) in [("need --follow", "upgrade finish"), ("follow stop", "follow stop")]
+        {
+            assert_prints(&client(&standby, "status").await, false, &[PROBLEM]);
+            assert_prints(&client(&standby, "follow status").await, true, &[step]);
+            stdout(client(&standby, command).await);
+        }
+        stdout(client(&standby, "status").await);
+    });
+}
+
+#[test]
+#[ignore = "needs a binary of commit 50e6af11 in RAFT_KV_BINARY_50E6AF11"]
+fn finished_upgrade_stores_the_url_of_a_connected_old_primary() {
+    run_alone(async {
+        let (mut primary, standby) = Box::pin(held_after_failover()).await;
+        let shows = async |cluster: &Cluster, text| {
+            String::from_utf8_lossy(&client(cluster, "follow status").await.stdout).contains(text)
+        };
+        primary.members[0].start();
+        until("the old primary is fenced", async || shows(&primary, "fenced").await).await;
+        stdout(client(&standby, "upgrade finish").await);
+        until("its URL is stored", async || shows(&standby, "watches:").await).await;
+    });
+}
+
+/// Returns a stopped primary, and a standby that was promoted with 0.2.0 and now runs this build.
+async fn held_after_failover() -> (Cluster, Cluster) {
+    let mut primary = Cluster::start(Kind::RaftKv, 1, &[]).await;
+    let source = format!("http://{}", primary.members[0].endpoint());
+    let mut standby = Cluster::new(Kind::RaftKv, 1, &[&format!("--follow={source}")]);
+    standby.members[0].program = Some(binary("50e6af11"));
+    standby.members[0].start();
+    put(&connect(&primary.members[0]), "key", 10).await.unwrap();
+    let has_key = async || !client(&standby, "get key").await.stdout.is_empty();
+    until("the key is copied", has_key).await;
+    primary.members[0].kill();
+    stdout(client(&standby, "follow promote --source-lost --yes").await);
+
+    standby.members[0].set_flag("hold-upgrade", "true");
+    Box::pin(replace(&mut standby, 0, None)).await;
+    (primary, standby)
+}
+
 async fn go_back_and_forward(cluster: &mut Cluster, archive: &Archive, earlier: &Path) {
     for program in [None, Some(earlier), None] {
         for n in 0..3 {
