@@ -86,8 +86,8 @@ fn recover(options: &Options) -> Result<(), String> {
     // Every trial is a restored or recovered cluster.
     let of_trial = (doubt.is_some() && best.cluster.known.refoundings() > 0).then(|| {
         format!(
-            "{path} may be from a trial restore or recovery. If it is not, use \
-             --new-cluster --discard-readable-data."
+            "{path} may be from a trial restore or recovery, so a new cluster from it needs \
+             --discard-readable-data."
         )
     });
     let discarded = [readable_data_lost(best, &survivors)?, values_lost(best), of_trial];
