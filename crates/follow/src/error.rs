@@ -23,12 +23,12 @@ pub enum Error {
 /// The reason why a URL gives no source. Of several URLs, the last cause in this order counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
+    /// A rival's URL leads to a standby, or to another cluster that is watched.
+    Harmless,
     /// Nothing responds, or the member that does has no quorum.
     NoResponse,
     /// The URL leads to this cluster.
     OwnCluster,
-    /// A rival's URL leads to a standby, or to another cluster that is watched.
-    Harmless,
     /// Another cluster responds.
     Replaced,
     /// A process responds, if only by failing the handshake or closing the connection, which is how

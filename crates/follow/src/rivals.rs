@@ -57,27 +57,30 @@ pub(crate) fn stop_command(following: &Following, rival: &Rival) -> String {
     format!("`{}`", format!("raft-kv follow stop {urls}").trim_end())
 }
 
+/// Returns the old source if it should be watched. It may have no URLs, because only `--follow` names
+/// them until the feature level allows the list.
+fn old_source(host: &impl Host, following: &Following) -> Option<Rival> {
+    let (cluster, common_revision) = (following.source, following.promoted_at);
+    (following.is_primary() && cluster != 0 && !following.is_stopped).then(|| {
+        // A restart may have removed or changed `--follow`, so only an operator drops a URL.
+        let stored = following.rivals.iter().filter(|it| is_old_source(following, it));
+        let urls = BTreeSet::from_iter(stored.flat_map(|it| it.urls.clone()).chain(urls(host)));
+        Rival { cluster, urls: Vec::from_iter(urls), common_revision }
+    })
+}
+
 fn watched(host: &impl Host, following: &Following) -> Vec<Rival> {
     if !following.is_primary() {
         return Vec::new();
     }
-    let (stored, others): (Vec<Rival>, Vec<Rival>) =
-        following.rivals.iter().cloned().partition(|it| is_old_source(following, it));
-    // A restart may have removed or changed `--follow`, so no URL is dropped.
-    let urls = BTreeSet::from_iter(stored.into_iter().flat_map(|it| it.urls).chain(urls(host)));
-    let (cluster, common_revision) = (following.source, following.promoted_at);
-    let old_source = Some(Rival { cluster, urls: Vec::from_iter(urls), common_revision })
-        .filter(|it| !it.urls.is_empty() && cluster != 0 && !following.is_stopped);
-    old_source.into_iter().chain(others).collect()
+    let old_source = old_source(host, following).filter(|it| !it.urls.is_empty());
+    let others = following.rivals.iter().filter(|it| !is_old_source(following, it));
+    old_source.into_iter().chain(others.cloned()).collect()
 }
 
-/// Returns whether a lost source should be watched, but has no known URL. Until the feature level allows
-/// the list, only `--follow` names it.
+/// Returns whether a lost source should be watched, but has no known URL.
 pub(crate) fn is_source_unwatched(host: &impl Host, following: &Following) -> bool {
-    let is_lost = following.is_primary() && following.was_source_lost && following.source != 0;
-    is_lost
-        && !following.is_stopped
-        && !watched(host, following).iter().any(|it| is_old_source(following, it))
+    following.was_source_lost && old_source(host, following).is_some_and(|it| it.urls.is_empty())
 }
 
 /// Watches all rivals while this cluster is primary.
@@ -151,7 +154,8 @@ fn failure_to_fence(following: &Following, rival: &Rival, error: &Error) -> Opti
         };
         format!(
             "a server at an earlier primary's address may accept writes, and cannot be fenced: \
-             {error}. Run `raft-kv follow fence` there, or else {} here",
+             {error}. If it is that primary, run `raft-kv follow fence` there. If the primary is \
+             gone, run {} here. If only a URL is wrong, run `raft-kv follow stop URL`",
             stop_command(following, rival)
         )
     })
@@ -240,31 +244,42 @@ pub(crate) async fn name(host: &impl Host, urls: &[String]) -> Result<(), Error>
     set(host, rivals.collect(), session).await
 }
 
-/// Ends the watching of the rivals at these URLs, and describes the result. Without URLs that is the old
-/// source, or else all of them.
+/// Ends the watching of these URLs, and describes the result. Without URLs that is the old source, or
+/// else all rivals. A rival's other URLs stay, because a named one may belong to another cluster.
 pub(crate) async fn forget(host: &impl Host, named: &[String]) -> Result<String, Error> {
     let following = &host.state().cluster.following;
-    let all = watched(host, following);
-    if let Some(url) = named.iter().find(|url| !all.iter().any(|it| it.urls.contains(url))) {
-        return Err(Error::Obstacle(format!(
-            "this cluster does not watch {url}; see `raft-kv follow status`"
-        )));
-    }
-    let is_meant = |rival: &Rival| match named {
-        [] => following.source == 0 || is_old_source(following, rival),
-        _ => rival.urls.iter().any(|url| named.contains(url)),
-    };
+    let (source, others): (Vec<Rival>, Vec<Rival>) =
+        watched(host, following).into_iter().partition(|it| is_old_source(following, it));
     let ends_source =
-        named.is_empty() || all.iter().any(|it| is_old_source(following, it) && is_meant(it));
+        named.is_empty() || source.iter().any(|it| it.urls.iter().all(|url| named.contains(url)));
+    let has = |rivals: &[Rival], url: &String| rivals.iter().any(|it| it.urls.contains(url));
+    for url in named.iter().filter(|url| !has(&others, url)) {
+        if !has(&source, url) {
+            return Err(Error::Obstacle(format!(
+                "this cluster does not watch {url}; see `raft-kv follow status`"
+            )));
+        }
+        if !ends_source && urls(host).contains(url) {
+            return Err(Error::Obstacle(format!(
+                "{url} is one of several URLs of the old source. If that cannot return, run \
+                 `raft-kv follow stop` without URLs. If the URL is wrong, first remove it from --follow"
+            )));
+        }
+    }
     if ends_source {
         commit(host, Step::Stop(true)).await?;
     }
+    let ends_all = named.is_empty() && following.source == 0;
     let mut rivals = following.rivals.clone();
-    rivals.retain(|it| if is_old_source(following, it) { !ends_source } else { !is_meant(it) });
+    rivals.retain_mut(|it| {
+        it.urls.retain(|url| !named.contains(url));
+        !(it.urls.is_empty() || ends_all || ends_source && is_old_source(following, it))
+    });
     let session = host.state().following().session;
     set(host, rivals, session).await?;
     let rest = watched(host, host.state().following()).into_iter().flat_map(|it| it.urls);
-    let rest = Some(rest.collect::<Vec<_>>().join(",")).filter(|it| !it.is_empty());
+    let rest = Vec::from_iter(rest.filter(|url| !named.contains(url)));
+    let rest = Some(rest.join(",")).filter(|it| !it.is_empty());
     Ok(format!(
         "This cluster no longer watches {}, and will not fence it.{}",
         if named.is_empty() { "its old source".to_owned() } else { named.join(",") },

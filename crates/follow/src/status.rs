@@ -2,7 +2,7 @@
 
 use crate::error::{Cause, Error};
 use crate::host::{Contact, Host, State, urls};
-use crate::rivals::is_source_unwatched;
+use crate::rivals::{is_old_source, is_source_unwatched};
 use crate::source::Kind;
 use proto::follow::{self as pb, StatusResponse};
 use std::collections::BTreeSet;
@@ -97,9 +97,10 @@ fn obstacles(
         ));
     }
     all.extend(following.successor.map(|it| superseded(it, status.revision)));
-    // The removal of the flag ends the finding about an old source too.
-    let is_current =
-        following.difference.is_empty() && (following.follows() || !status.source_urls.is_empty());
+    // Without a URL of the old source, nothing could end the finding about it.
+    let has_urls = !status.source_urls.is_empty()
+        || following.rivals.iter().any(|it| is_old_source(following, it));
+    let is_current = following.difference.is_empty() && (following.follows() || has_urls);
     all.extend(Some(following.obstacle.clone()).filter(|it| is_current && !it.is_empty()));
     if !needs_source(host, state) {
         all.extend(BTreeSet::from_iter(&contact.of_rivals).into_iter().cloned());
@@ -154,8 +155,8 @@ fn next_step(state: &State, contact: &Contact, status: &StatusResponse) -> Strin
     let cause = contact.failure.as_ref().and_then(Error::cause);
     let text = match status.state() {
         pb::State::Promoted if status.is_source_unwatched => {
-            "if the old source may return, or is a standby now, restart the members with --follow \
-             and the --follow-* flags for its login. Otherwise run `raft-kv follow stop`"
+            "if the old source may return, or is a standby now, restart the members with its URLs \
+             in --follow, and the --follow-* flags for its login. Otherwise run `raft-kv follow stop`"
         }
         pb::State::Promoted if !following.is_stopped && !status.source_urls.is_empty() => {
             "send all clients here. If the old source will not be a standby, stop it, and then run \

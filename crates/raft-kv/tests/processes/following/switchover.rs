@@ -101,9 +101,11 @@ fn lost_primary_is_fenced_after_its_successor_has_dropped_the_flag() {
         until("the rival is listed", is_listed).await;
         second.kill();
         second.cluster.members[0].remove_flag("follow");
-        second.start();
         first.start();
+        first.succeeds("put key-a own").await;
+        second.start();
         first.until_state("fenced").await;
+        second.until_obstacle("the old source").await;
     });
 }
 
@@ -131,6 +133,14 @@ fn lost_primary_stays_watched_after_the_flag_has_changed_to_a_standby() {
         first.cluster.members[0].set_flag("initial-cluster-token", "unrelated");
         first.start();
         second.until_obstacle("may accept writes, and cannot be fenced").await;
+
+        let stop = format!("follow stop https://{}", third.cluster.members[0].endpoint());
+        assert_prints(&second.run(&stop).await, false, &["first remove it from --follow"]);
+        second.kill();
+        second.cluster.members[0].remove_flag("follow");
+        second.start();
+        let rest = format!("still watches https://{}.", first.cluster.members[0].endpoint());
+        assert!(second.succeeds(&stop).await.contains(&rest));
     });
 }
 
