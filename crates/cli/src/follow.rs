@@ -1,5 +1,6 @@
 //! The command `follow`: the state of following another cluster, and the steps of a cutover.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -280,7 +281,8 @@ fn as_text(status: &StatusResponse) -> String {
 }
 
 fn rival_urls(status: &StatusResponse) -> Vec<String> {
-    status.rivals.iter().flat_map(|it| it.client_urls.clone()).collect()
+    let urls = status.rivals.iter().flat_map(|it| it.client_urls.clone());
+    Vec::from_iter(BTreeSet::from_iter(urls))
 }
 
 fn as_json(status: &StatusResponse) -> Object {

@@ -4,6 +4,10 @@
 //! that were promoted from a rival, and the URLs that an operator names at a restored cluster. Standbys
 //! copy the list, so it outlasts switchovers.
 
+mod stopping;
+
+pub(crate) use stopping::{forget, stop_command};
+
 use crate::dialling::is_standby;
 use crate::error::{Cause, Error};
 use crate::fences::FENCE_PAUSE;
@@ -51,10 +55,12 @@ pub(crate) fn is_watched_by(host: &impl Host, status: &StatusResponse) -> bool {
         || status.rivals.iter().flat_map(|it| &it.client_urls).any(|url| own.contains(url))
 }
 
-/// Returns the command that ends the watching of a rival.
-pub(crate) fn stop_command(following: &Following, rival: &Rival) -> String {
-    let urls = if is_old_source(following, rival) { String::new() } else { rival.urls.join(",") };
-    format!("`{}`", format!("raft-kv follow stop {urls}").trim_end())
+/// Returns the URLs of the old source that do not come from the list. Those of a command count only
+/// until this promotion has listed them.
+fn configured_urls(host: &impl Host, following: &Following) -> Vec<String> {
+    let is_current =
+        |it: &Rival| is_old_source(following, it) && it.common_revision == following.promoted_at;
+    if following.rivals.iter().any(is_current) { host.urls().to_vec() } else { urls(host) }
 }
 
 /// Returns the old source if it should be watched. It may have no URLs, because only `--follow` names
@@ -64,7 +70,8 @@ fn old_source(host: &impl Host, following: &Following) -> Option<Rival> {
     (following.is_primary() && cluster != 0 && !following.is_stopped).then(|| {
         // A restart may have removed or changed `--follow`, so only an operator drops a URL.
         let stored = following.rivals.iter().filter(|it| is_old_source(following, it));
-        let urls = BTreeSet::from_iter(stored.flat_map(|it| it.urls.clone()).chain(urls(host)));
+        let mut urls = BTreeSet::from_iter(configured_urls(host, following));
+        urls.extend(stored.flat_map(|it| it.urls.clone()));
         Rival { cluster, urls: Vec::from_iter(urls), common_revision }
     })
 }
@@ -242,49 +249,6 @@ pub(crate) async fn name(host: &impl Host, urls: &[String]) -> Result<(), Error>
     let rivals = urls.iter().map(|url| Rival { urls: vec![url.clone()], ..Rival::default() });
     let session = host.state().following().session;
     set(host, rivals.collect(), session).await
-}
-
-/// Ends the watching of these URLs, and describes the result. Without URLs that is the old source, or
-/// else all rivals. A rival's other URLs stay, because a named one may belong to another cluster.
-pub(crate) async fn forget(host: &impl Host, named: &[String]) -> Result<String, Error> {
-    let following = &host.state().cluster.following;
-    let (source, others): (Vec<Rival>, Vec<Rival>) =
-        watched(host, following).into_iter().partition(|it| is_old_source(following, it));
-    let ends_source =
-        named.is_empty() || source.iter().any(|it| it.urls.iter().all(|url| named.contains(url)));
-    let has = |rivals: &[Rival], url: &String| rivals.iter().any(|it| it.urls.contains(url));
-    for url in named.iter().filter(|url| !has(&others, url)) {
-        if !has(&source, url) {
-            return Err(Error::Obstacle(format!(
-                "this cluster does not watch {url}; see `raft-kv follow status`"
-            )));
-        }
-        if !ends_source && urls(host).contains(url) {
-            return Err(Error::Obstacle(format!(
-                "{url} is one of several URLs of the old source. If that cannot return, run \
-                 `raft-kv follow stop` without URLs. If the URL is wrong, first remove it from --follow"
-            )));
-        }
-    }
-    if ends_source {
-        commit(host, Step::Stop(true)).await?;
-    }
-    let ends_all = named.is_empty() && following.source == 0;
-    let mut rivals = following.rivals.clone();
-    rivals.retain_mut(|it| {
-        it.urls.retain(|url| !named.contains(url));
-        !(it.urls.is_empty() || ends_all || ends_source && is_old_source(following, it))
-    });
-    let session = host.state().following().session;
-    set(host, rivals, session).await?;
-    let rest = watched(host, host.state().following()).into_iter().flat_map(|it| it.urls);
-    let rest = Vec::from_iter(rest.filter(|url| !named.contains(url)));
-    let rest = Some(rest.join(",")).filter(|it| !it.is_empty());
-    Ok(format!(
-        "This cluster no longer watches {}, and will not fence it.{}",
-        if named.is_empty() { "its old source".to_owned() } else { named.join(",") },
-        rest.map_or_else(String::new, |it| format!(" It still watches {it}.")),
-    ))
 }
 
 async fn set(host: &impl Host, rivals: Vec<Rival>, session: u64) -> Result<(), Error> {

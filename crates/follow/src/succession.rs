@@ -89,7 +89,8 @@ pub(crate) async fn look_at(
     };
     let (common, stop) = (rival.common_revision, rivals::stop_command(before, rival));
     let recovery = format!(
-        "Move its clients here. Then run `raft-kv follow restart` there, or stop it and run {stop} here"
+        "Move its clients here. Then run `raft-kv follow restart` there, or stop or wipe it and run \
+         {stop} here"
     );
     // Only the old source's obstacle is replicated, so that it outlasts the link.
     if !is_old_source && revision > common {

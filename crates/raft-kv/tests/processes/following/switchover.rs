@@ -135,12 +135,28 @@ fn lost_primary_stays_watched_after_the_flag_has_changed_to_a_standby() {
         second.until_obstacle("may accept writes, and cannot be fenced").await;
 
         let stop = format!("follow stop https://{}", third.cluster.members[0].endpoint());
-        assert_prints(&second.run(&stop).await, false, &["first remove it from --follow"]);
+        assert_prints(&second.run(&stop).await, false, &["first remove it there"]);
         second.kill();
         second.cluster.members[0].remove_flag("follow");
         second.start();
-        let rest = format!("still watches https://{}.", first.cluster.members[0].endpoint());
+        let rest =
+            format!("still watches https://{}, and fences", first.cluster.members[0].endpoint());
         assert!(second.succeeds(&stop).await.contains(&rest));
+    });
+}
+
+#[test]
+fn one_url_of_a_command_can_be_dropped_after_a_failover() {
+    block_on(async {
+        let (mut first, second) = pair(1, 1).await;
+        let (url, unused) = (first.cluster.members[0].endpoint(), "https://127.0.0.1:1");
+        second.succeeds(&format!("follow start https://{url},{unused}")).await;
+        first.kill();
+        second.succeeds(FAIL_OVER).await;
+        let result = second.succeeds(&format!("follow stop {unused}")).await;
+        assert!(result.contains(&format!("still watches https://{url}, and fences")), "{result}");
+        first.start();
+        first.until_state("fenced").await;
     });
 }
 
