@@ -55,14 +55,6 @@ pub(crate) fn is_watched_by(host: &impl Host, status: &StatusResponse) -> bool {
         || status.rivals.iter().flat_map(|it| &it.client_urls).any(|url| own.contains(url))
 }
 
-/// Returns the URLs of the old source that do not come from the list. Those of a command count only
-/// until this promotion has listed them.
-fn configured_urls(host: &impl Host, following: &Following) -> Vec<String> {
-    let is_current =
-        |it: &Rival| is_old_source(following, it) && it.common_revision == following.promoted_at;
-    if following.rivals.iter().any(is_current) { host.urls().to_vec() } else { urls(host) }
-}
-
 /// Returns the old source if it should be watched. It may have no URLs, because only `--follow` names
 /// them until the feature level allows the list.
 fn old_source(host: &impl Host, following: &Following) -> Option<Rival> {
@@ -70,7 +62,7 @@ fn old_source(host: &impl Host, following: &Following) -> Option<Rival> {
     (following.is_primary() && cluster != 0 && !following.is_stopped).then(|| {
         // A restart may have removed or changed `--follow`, so only an operator drops a URL.
         let stored = following.rivals.iter().filter(|it| is_old_source(following, it));
-        let mut urls = BTreeSet::from_iter(configured_urls(host, following));
+        let mut urls = BTreeSet::from_iter(urls(host));
         urls.extend(stored.flat_map(|it| it.urls.clone()));
         Rival { cluster, urls: Vec::from_iter(urls), common_revision }
     })

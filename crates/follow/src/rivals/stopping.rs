@@ -1,11 +1,12 @@
 //! `follow stop` at a primary, which ends the watching of rivals.
 
-use super::{GONE, configured_urls, is_old_source, old_source, set, watched};
+use super::{GONE, is_old_source, old_source, set, watched};
 use crate::error::Error;
 use crate::host::{Host, commit};
 use replica::Following;
 use std::collections::BTreeSet;
 use wire::checkpoint::Rival;
+use wire::log::Start;
 use wire::log::follow_change::Step;
 
 /// Ends the watching of these URLs, and describes the result. Without URLs that is the old source, or
@@ -22,16 +23,16 @@ pub(crate) async fn forget(host: &impl Host, named: &[String]) -> Result<String,
     let (dropped, kept): (Vec<String>, Vec<String>) =
         of_source.into_iter().partition(|url| named.contains(url));
     let ends_source = named.is_empty() || !dropped.is_empty() && kept.is_empty();
-    let configured = configured_urls(host, following);
-    if !ends_source && let Some(url) = dropped.iter().find(|url| configured.contains(url)) {
-        return Err(Error::Obstacle(format!(
-            "{url} is one of several URLs at which the old source is watched. If it is in --follow, \
-             first remove it there at all members. To stop watching the old source, run `raft-kv \
-             follow stop` without URLs"
-        )));
-    }
     if ends_source {
         commit(host, Step::Stop(true)).await?;
+    } else if let Some(url) = dropped.iter().find(|url| host.urls().contains(url)) {
+        return Err(Error::Obstacle(format!(
+            "{url} is in --follow; first remove it there at all members. To stop watching the old \
+             source at all its URLs, run `raft-kv follow stop` without URLs"
+        )));
+    } else if dropped.iter().any(|url| following.urls.contains(url)) {
+        // Without an attachment, this step only replaces the URLs of the last command.
+        commit(host, Step::Start(Start { urls: kept, ..Start::default() })).await?;
     }
     let ends_all = named.is_empty() && following.source == 0;
     let mut rivals = following.rivals.clone();

@@ -161,6 +161,35 @@ fn one_url_of_a_command_can_be_dropped_after_a_failover() {
 }
 
 #[test]
+fn source_that_has_moved_is_fenced_after_its_second_loss() {
+    block_on(async {
+        let (mut first, mut second) = pair(1, 1).await;
+        first.kill();
+        second.succeeds(FAIL_OVER).await;
+        first.start();
+        first.until_state("fenced").await;
+        second.kill();
+        first.kill();
+        let (spare, member) = (first.follower(1, &[]), &mut first.cluster.members[0]);
+        member.client_port = spare.cluster.members[0].client_port;
+        for flag in ["listen-client-urls", "advertise-client-urls"] {
+            member.set_flag(flag, &format!("https://{}", member.endpoint()));
+        }
+        first.start();
+        first.succeeds(FAIL_OVER).await;
+        second.start();
+        second.until_state("fenced").await;
+
+        // Only the second cluster can now find the other.
+        first.succeeds("follow stop").await;
+        first.kill();
+        second.succeeds(FAIL_OVER).await;
+        first.start();
+        first.until_state("fenced").await;
+    });
+}
+
+#[test]
 fn fenced_primary_that_takes_over_from_its_lost_successor_is_the_newer_one() {
     block_on(async {
         let mut first = Site::source(Kind::RaftKv, 1, None).await;
