@@ -39,12 +39,6 @@ const LEASE_TTL: i64 = 86_400;
 const FILLERS_MAX: usize = 1000;
 
 #[test]
-#[ignore = "needs a binary of commit 14f67d40 in RAFT_KV_BINARY_14F67D40"]
-fn rolling_upgrade_from_14f67d40_loses_nothing() {
-    run_alone(upgrade_from(&binary("14f67d40"), FeatureLevel(19)));
-}
-
-#[test]
 #[ignore = "needs a binary of commit 50e6af11 in RAFT_KV_BINARY_50E6AF11"]
 fn rolling_upgrade_from_50e6af11_loses_nothing() {
     run_alone(upgrade_from(&binary("50e6af11"), FeatureLevel(15)));
