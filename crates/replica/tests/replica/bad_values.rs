@@ -85,6 +85,18 @@ fn replayed_compare_tells_a_lost_value_from_one_with_the_same_checksum() {
 }
 
 #[test]
+fn put_that_keeps_a_corrupt_value_delays_no_later_entry() {
+    let (mut cluster, member) = cluster_with(3, b"ab");
+    restart_with_corrupt_values(&mut cluster, member);
+    let keep = pb::PutRequest { key: "key".into(), ignore_value: true, ..Default::default() };
+    let leader = cluster.elect();
+    cluster.propose(leader, Proposal::new(RequestKind::Put, &keep));
+    cluster.propose(leader, put("later", "value"));
+    cluster.settle();
+    assert!(cluster.get(member, "later").is_some());
+}
+
+#[test]
 fn idle_leader_writes_a_checkpoint_for_a_member_that_cannot_decide_an_entry() {
     let (mut cluster, member) = cluster_with(3, b"ab");
     restart_with_corrupt_values(&mut cluster, member);
