@@ -246,7 +246,8 @@ pub(crate) async fn name(host: &impl Host, urls: &[String]) -> Result<(), Error>
 async fn set(host: &impl Host, rivals: Vec<Rival>, session: u64) -> Result<(), Error> {
     let is_due = |state: State| state.can_switch_over() && state.following().rivals != rivals;
     if is_due(host.state()) {
-        commit(host, Step::SetRivals(SetRivals { session, rivals })).await?;
+        let step = SetRivals { session, rivals, dropped_urls: Vec::new() };
+        commit(host, Step::SetRivals(step)).await?;
     }
     Ok(())
 }

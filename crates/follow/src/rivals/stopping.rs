@@ -6,7 +6,7 @@ use crate::host::{Host, commit};
 use replica::Following;
 use std::collections::BTreeSet;
 use wire::checkpoint::Rival;
-use wire::log::Start;
+use wire::log::SetRivals;
 use wire::log::follow_change::Step;
 
 /// Ends the watching of these URLs, and describes the result. Without URLs that is the old source, or
@@ -23,25 +23,25 @@ pub(crate) async fn forget(host: &impl Host, named: &[String]) -> Result<String,
     let (dropped, kept): (Vec<String>, Vec<String>) =
         of_source.into_iter().partition(|url| named.contains(url));
     let ends_source = named.is_empty() || !dropped.is_empty() && kept.is_empty();
-    if ends_source {
-        commit(host, Step::Stop(true)).await?;
-    } else if let Some(url) = dropped.iter().find(|url| host.urls().contains(url)) {
-        return Err(Error::Obstacle(format!(
-            "{url} is in --follow; first remove it there at all members. To stop watching the old \
-             source at all its URLs, run `raft-kv follow stop` without URLs"
-        )));
-    } else if dropped.iter().any(|url| following.urls.contains(url)) {
-        // Without an attachment, this step only replaces the URLs of the last command.
-        commit(host, Step::Start(Start { urls: kept, ..Start::default() })).await?;
-    }
     let ends_all = named.is_empty() && following.source == 0;
     let mut rivals = following.rivals.clone();
     rivals.retain_mut(|it| {
         it.urls.retain(|url| !named.contains(url));
         !(it.urls.is_empty() || ends_all || ends_source && is_old_source(following, it))
     });
-    let session = host.state().following().session;
-    set(host, rivals, session).await?;
+    if ends_source {
+        commit(host, Step::Stop(true)).await?;
+        let session = host.state().following().session;
+        set(host, rivals, session).await?;
+    } else if let Some(url) = dropped.iter().find(|url| host.urls().contains(url)) {
+        return Err(Error::Obstacle(format!(
+            "{url} is in --follow; first remove it there at all members. To stop watching the old \
+             source at all its URLs, run `raft-kv follow stop` without URLs"
+        )));
+    } else {
+        let step = SetRivals { session: following.session, rivals, dropped_urls: dropped.clone() };
+        commit(host, Step::SetRivals(step)).await?;
+    }
     let ended = if named.is_empty() { "its old source".to_owned() } else { named.join(",") };
     let rest = match watched_urls(host, host.state().following()).join(",") {
         rest if rest.is_empty() => ", and will not fence it".to_owned(),

@@ -316,6 +316,9 @@ pub struct SetRivals {
     pub session: u64,
     #[prost(message, repeated, tag = "2")]
     pub rivals: ::prost::alloc::vec::Vec<crate::checkpoint::Rival>,
+    /// To remove from `Following.urls`, which a primary watches too.
+    #[prost(string, repeated, tag = "3")]
+    pub dropped_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Sets the source's URLs, and may begin to follow the cluster at them.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -161,6 +161,25 @@ fn one_url_of_a_command_can_be_dropped_after_a_failover() {
 }
 
 #[test]
+fn dropping_a_url_after_a_switchover_stores_none_of_the_flag() {
+    block_on(async {
+        let (first, mut second) = pair(1, 1).await;
+        let url = format!("https://{}", first.cluster.members[0].endpoint());
+        second.succeeds(&format!("follow start {url},https://127.0.0.1:1")).await;
+        second.succeeds("follow promote --yes").await;
+        second.kill();
+        second.cluster.members[0].set_flag("follow", "https://127.0.0.1:2");
+        second.start();
+        second.succeeds("follow stop https://127.0.0.1:1").await;
+        second.kill();
+        second.cluster.members[0].remove_flag("follow");
+        second.start();
+        second.succeeds("put key-a later").await;
+        assert_eq!(second.status().await["source_urls"], serde_json::json!([url]));
+    });
+}
+
+#[test]
 fn source_that_has_moved_is_fenced_after_its_second_loss() {
     block_on(async {
         let (mut first, mut second) = pair(1, 1).await;

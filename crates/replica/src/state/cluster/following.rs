@@ -198,6 +198,10 @@ impl Following {
             }
             Step::SetRivals(ref set) if set.session == self.session => {
                 self.0.rivals.clone_from(&set.rivals);
+                // A cluster that has stepped down meanwhile has its successor's URLs there.
+                if self.successor.is_none() {
+                    self.0.urls.retain(|url| !set.dropped_urls.contains(url));
+                }
             }
             Step::NotePosition(note) if self.is_session(note.session) => {
                 self.0.source_position = note.position;
