@@ -1,6 +1,7 @@
 //! The commands that choose the source, stop following, and turn relaying on or off.
 
 use crate::comparison::compare;
+use crate::copy::require_copyable;
 use crate::download::Download;
 use crate::error::Error;
 use crate::host::{Connection, Host, Progress, State, commit, current};
@@ -18,6 +19,7 @@ use wire::log::{Attach, Start};
 const ACCEPTS_WRITES: &str = "this cluster accepts writes; run `raft-kv follow fence` first";
 const IS_PROMOTING: &str = "a promotion is in progress; retry in a few seconds";
 const DOES_NOT_FOLLOW: &str = "this cluster does not follow another";
+const ACTION: &str = "`raft-kv follow restart` discards this cluster's data, and copies the source";
 
 /// Follows the cluster at the request's URLs or the known ones, if that has all of this cluster's data.
 pub(crate) async fn start(
@@ -44,6 +46,9 @@ pub(crate) async fn start(
     let mut step = step(host, &state, &source, request).await?;
     if following.follows() && following.source == source.cluster && following.difference.is_empty()
     {
+        if following.is_stopped {
+            require_copyable(host, &state, &source, progress).await.map_err(with_action)?;
+        }
         if following.is_stopped || !step.urls.is_empty() {
             commit(host, Step::Start(Start { attach: None, ..step })).await?;
         }
@@ -154,8 +159,6 @@ async fn require_contained<H: Host>(
     source: &Source<H::Connection>,
     progress: Progress<'_>,
 ) -> Result<(), Error> {
-    const ACTION: &str =
-        "`raft-kv follow restart` discards this cluster's data, and copies the source";
     let (revision, theirs) = (state.store.revision().0, source.revision().await?);
     if theirs < revision {
         return Err(Error::Difference(format!(
@@ -163,10 +166,8 @@ async fn require_contained<H: Host>(
         )));
     }
     let mut snapshot = Download::begin(source).await?.finish(host, progress).await?;
-    let has_gap = match compare(&mut snapshot, state, progress).await {
-        Err(Error::Difference(text)) => return Err(Error::Difference(format!("{text}. {ACTION}"))),
-        compared => compared?.kept.is_some(),
-    };
+    let has_gap =
+        compare(&mut snapshot, state, progress).await.map_err(with_action)?.kept.is_some();
     // In a gap, keys that the source never had look like keys that it has deleted.
     if has_gap && !is_successor(host, source, state).await? {
         return Err(Error::Obstacle(format!(
@@ -175,6 +176,13 @@ async fn require_contained<H: Host>(
         )));
     }
     Ok(())
+}
+
+fn with_action(error: Error) -> Error {
+    match error {
+        Error::Difference(text) => Error::Difference(format!("{text}. {ACTION}")),
+        other => other,
+    }
 }
 
 /// Returns whether the source was promoted with all of this cluster's revisions: from this cluster,

@@ -74,6 +74,23 @@ pub(crate) async fn copy<H: Host>(
     copying.batch.commit(host, true).await
 }
 
+/// Fails if the source was restored so that [`copy`] would refuse it. The `state` is from before the call.
+pub(crate) async fn require_copyable<H: Host>(
+    host: &H,
+    state: &State,
+    source: &Source<H::Connection>,
+    progress: Progress<'_>,
+) -> Result<(), Error> {
+    source.revision_from(state.store.revision().0).await?;
+    if !Reading::take(source).await?.shows_restore(state) {
+        return Ok(());
+    }
+    let mut snapshot = Download::begin(source).await?.finish(host, progress).await?;
+    let kept = compare(&mut snapshot, state, progress).await?.kept;
+    let mut kept = kept.filter(|_| !state.following().is_in_first_copy());
+    require_no_loss(state, kept.as_mut(), &snapshot.auth).await
+}
+
 /// Returns a hash of the store's position. After an interruption, a copy no longer saves the keys
 /// that it has already replaced, so it must use another name.
 fn store_id(state: &State) -> u64 {

@@ -90,6 +90,39 @@ fn restored_source_that_compacts_reused_revisions_deletes_no_key() {
 }
 
 #[test]
+fn stopped_standby_starts_only_if_its_restored_source_has_lost_nothing() {
+    for (has_loss, new_puts) in [(true, 0), (true, 3), (false, 3)] {
+        for release in RELEASES {
+            run(0, release, &mut Reached::default(), async |world| {
+                let put = |key: &'static str| {
+                    world.command_source(Command::Put(world.put(key.into())));
+                };
+                let order = async |order| world.order(world.any_member(), order).await.unwrap();
+                put_some(world, 3);
+                let backup = world.source.borrow().machine.store.copy();
+                if has_loss {
+                    put("lost");
+                }
+                world.start_follower();
+                world.until_current().await;
+                sleep(ms(10_000)).await;
+                order(Order::Stop).await.unwrap();
+                replace_store(world, backup);
+                (0..new_puts).for_each(|_| put("new"));
+                world.compact_source(0);
+                sleep(ms(10_000)).await;
+                match order(Order::Start).await {
+                    Err(Error::Difference(text)) if has_loss => assert!(text.contains("restart")),
+                    Ok(_) if !has_loss => world.until_current().await,
+                    other => panic!("{release:?}, {new_puts} puts: {other:?}"),
+                }
+                assert_eq!(world.follower().following().is_stopped, has_loss);
+            });
+        }
+    }
+}
+
+#[test]
 fn keys_that_the_source_loses_without_a_sign_are_saved_in_spite_of_interruptions() {
     for release in RELEASES {
         run(0, release, &mut Reached::default(), async |world| {

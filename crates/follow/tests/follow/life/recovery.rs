@@ -25,7 +25,7 @@ const TO_STANDBY: [(&str, Order); 4] = [
 ];
 
 impl World {
-    /// Ends with a primary and a current standby, after at most one command for each reported state.
+    /// Ends with a primary and a current standby, after at most one command at each cluster.
     pub(super) async fn recover(self: &Rc<World>) {
         self.set_mishaps(0);
         self.finish_orders().await;
@@ -46,15 +46,7 @@ impl World {
         }
         let primary = sides.into_iter().find(|side| self.accepts_writes(*side));
         let standby = primary.expect("the primary stays").other();
-        let following = self.cluster(standby).following();
-        if following.is_stopped && following.follows() {
-            // Only after its start can a stopped standby notice that its source was restored.
-            self.obey(standby, &TO_STANDBY).await;
-            sleep(SETTLING_TIME).await;
-            if !self.cluster(standby).following().difference.is_empty() {
-                self.obey(standby, &TO_STANDBY).await;
-            }
-        } else if self.accepts_writes(standby) {
+        if self.accepts_writes(standby) {
             // After a restore or `follow stop` neither cluster watches the other, as the monitor checks.
             for order in [Order::Fence, Order::RestartWithUrls] {
                 self.any_host(standby).order(order).await.unwrap().unwrap();
