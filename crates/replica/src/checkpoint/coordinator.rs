@@ -28,6 +28,8 @@ const REPAIR_RETRY_ELECTIONS: u64 = 10;
 
 /// Election timeouts for which files and entries are kept after a peer's last request.
 const HOLD_ELECTIONS: u64 = 2;
+/// The election timeouts for which a full disk keeps a little log for a peer that is catching up.
+const FULL_HOLD_ELECTIONS: u64 = 20;
 
 /// Election timeouts until a checkpoint for which the disk is too small is requested again.
 const MISFIT_RETRY_ELECTIONS: u64 = 2;
@@ -253,7 +255,9 @@ impl Checkpoints {
         let swept = (!context.state.is_sweeping()).then_some(store_bytes);
         // The files that are arriving replace everything.
         let is_obsolete = self.receiving.is_needed(context);
-        if self.reclaiming.becomes_due(disk, context.now, (applied, swept))
+        let elections = if self.retention.is_held(context.now) { FULL_HOLD_ELECTIONS } else { 0 };
+        let peer_ticks = context.after_elections(elections) - context.now;
+        if self.reclaiming.becomes_due(disk, (context.now, peer_ticks), (applied, swept))
             && disk.level() >= DiskLevel::Low
         {
             self.trim_log(context, outbox);

@@ -9,6 +9,8 @@ use std::collections::BTreeSet;
 
 /// Maximum number of attempts in a row that are repeated at once after a lack of space.
 const RETRIES_MAX: u32 = 2;
+/// The applied index of an attempt that has failed, so that a retry needs no new entry.
+const FAILED: Index = Index(0);
 
 /// The requests to free space, and what a new attempt could gain.
 #[derive(Debug, Default)]
@@ -57,18 +59,22 @@ impl Reclaiming {
     }
 
     /// Returns whether an attempt has just become due. `store_bytes` is `None` during a sweep.
+    ///
+    /// A full disk can last, and each attempt cuts the log that a peer may need to catch up. So an
+    /// attempt with little to gain then waits for a further `peer_ticks`.
     pub(super) fn becomes_due(
         &mut self,
         disk: &DiskPressure,
-        now: u64,
+        (now, peer_ticks): (u64, u64),
         (applied, store_bytes): (Index, Option<u64>),
     ) -> bool {
         let gains = |last: Attempt| {
             let freed = store_bytes.map_or(0, |bytes| last.store_bytes.saturating_sub(bytes));
+            let may_wait = disk.level() == DiskLevel::Full && last.applied != FAILED;
             self.log_bytes + freed >= disk.worthwhile_bytes()
                 || disk.level() >= DiskLevel::Short
                     && applied > last.applied
-                    && now >= last.retry_at
+                    && now >= last.retry_at + if may_wait { peer_ticks } else { 0 }
         };
         let is_due = !self.is_waiting
             && self.running.is_none()
@@ -120,7 +126,7 @@ impl Reclaiming {
         let Some(requests) = self.running.take() else { return Vec::new() };
         self.retries = 0;
         if has_failed && let Some(last) = &mut self.last {
-            last.applied = Index(0);
+            last.applied = FAILED;
         }
         requests
     }

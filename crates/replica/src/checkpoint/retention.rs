@@ -91,6 +91,11 @@ impl Retention {
         held.filter(|index| self.recent.contains(index)).collect()
     }
 
+    /// Returns whether a peer is catching up.
+    pub(super) fn is_held(&self, now: u64) -> bool {
+        self.holds.values().any(|hold| hold.until > now)
+    }
+
     /// Drops all holds, because the disk has no space for them.
     pub(super) fn release_all(&mut self) {
         self.holds.clear();

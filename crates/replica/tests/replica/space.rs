@@ -303,6 +303,33 @@ fn defragmenting_leader_keeps_entries_for_a_peer_that_is_just_behind() {
 }
 
 #[test]
+fn full_leader_keeps_its_checkpoint_for_a_while_if_a_peer_is_fetching_it() {
+    let space = SpaceLimits { reserve_bytes: 16 << 20, ..NO_LIMITS };
+    let (mut cluster, leader) = cluster_with(3, space, 4 << 20);
+    let behind = cluster.follower();
+    cluster.crash(behind, || true);
+    let full = wal::Space { free_bytes: 0, spare_bytes: 0, reserved_bytes: 16 << 20 };
+    cluster.reported_space.insert(leader, full);
+    cluster.tick(100);
+    let is_replaced_within = |cluster: &mut Cluster, ticks| {
+        let before = cluster.digests.len();
+        let delete = DeleteRangeRequest { key: "key".into(), ..Default::default() };
+        let reply = write(cluster, leader, Proposal::new(RequestKind::DeleteRange, &delete));
+        assert!(is_applied(&reply));
+        cluster.tick(ticks);
+        cluster.digests.len() > before
+    };
+    assert!(is_replaced_within(&mut cluster, 50));
+
+    cluster.loses = |message| matches!(message, replica::PeerMessage::ChunkRequest(_));
+    cluster.start(behind);
+    cluster.connect_all();
+    cluster.tick(20);
+    assert!(!is_replaced_within(&mut cluster, 50));
+    assert!(is_replaced_within(&mut cluster, 500), "a stuck peer holds no space for ever");
+}
+
+#[test]
 fn restarts_do_not_postpone_checkpoints() {
     let (mut cluster, leader) = cluster_with(1, NO_LIMITS, 300_000);
     for _ in 0..20 {
