@@ -4,22 +4,22 @@ use crate::comparison::compare;
 use crate::copy::require_copyable;
 use crate::download::Download;
 use crate::error::Error;
-use crate::host::{Connection, Host, Progress, State, commit, current};
+use crate::host::{Connection, Host, Progress, State, commit, current, report};
 use crate::promotion::first_attempt;
 use crate::rivals;
 use crate::source::{Kind, Source};
-use crate::status::{CANNOT_RELAY, wants_relay};
+use crate::status::{CANNOT_RELAY, STEP_WHEN_BROKEN, wants_relay};
 use crate::succession::generation_of;
 use crate::verification::verify_with;
 use proto::follow::{Operation, RunRequestV2};
 use wire::checkpoint::following::Phase;
 use wire::log::follow_change::Step;
+use wire::log::follow_report::Finding;
 use wire::log::{Attach, Start};
 
 const ACCEPTS_WRITES: &str = "this cluster accepts writes; run `raft-kv follow fence` first";
 const IS_PROMOTING: &str = "a promotion is in progress; retry in a few seconds";
 const DOES_NOT_FOLLOW: &str = "this cluster does not follow another";
-const ACTION: &str = "`raft-kv follow restart` discards this cluster's data, and copies the source";
 
 /// Follows the cluster at the request's URLs or the known ones, if that has all of this cluster's data.
 pub(crate) async fn start(
@@ -46,11 +46,11 @@ pub(crate) async fn start(
     let mut step = step(host, &state, &source, request).await?;
     if following.follows() && following.source == source.cluster && following.difference.is_empty()
     {
+        step.attach = None;
         if following.is_stopped {
-            require_copyable(host, &state, &source, progress).await.map_err(with_action)?;
-        }
-        if following.is_stopped || !step.urls.is_empty() {
-            commit(host, Step::Start(Start { attach: None, ..step })).await?;
+            end_stop(host, &state, &source, step, progress).await?;
+        } else if !step.urls.is_empty() {
+            commit(host, Step::Start(step)).await?;
         }
         if request.operation() != Operation::Resume || following.is_copying() {
             return Ok(follows);
@@ -75,6 +75,25 @@ pub(crate) async fn start(
     } else {
         format!("The data is equal up to revision {revision}. {follows}")
     })
+}
+
+/// Commits the step that starts a stopped standby, and fails if that differs from its source by now.
+async fn end_stop<H: Host>(
+    host: &H,
+    state: &State,
+    source: &Source<H::Connection>,
+    step: Start,
+    progress: Progress<'_>,
+) -> Result<(), Error> {
+    let checked = require_copyable(host, state, source, progress).await;
+    let Err(Error::Difference(text)) = checked else {
+        checked?;
+        return commit(host, Step::Start(step)).await;
+    };
+    // Only a broken standby may be promoted beside a source that responds.
+    report(host, step.session, Finding::Difference(text.clone())).await?;
+    commit(host, Step::Start(step)).await?;
+    Err(Error::Difference(format!("{text}. To continue, {STEP_WHEN_BROKEN}")))
 }
 
 /// Discards this cluster's keys, and copies the cluster at the request's URLs or the known ones.
@@ -159,6 +178,8 @@ async fn require_contained<H: Host>(
     source: &Source<H::Connection>,
     progress: Progress<'_>,
 ) -> Result<(), Error> {
+    const ACTION: &str =
+        "`raft-kv follow restart` discards this cluster's data, and copies the source";
     let (revision, theirs) = (state.store.revision().0, source.revision().await?);
     if theirs < revision {
         return Err(Error::Difference(format!(
@@ -166,8 +187,10 @@ async fn require_contained<H: Host>(
         )));
     }
     let mut snapshot = Download::begin(source).await?.finish(host, progress).await?;
-    let has_gap =
-        compare(&mut snapshot, state, progress).await.map_err(with_action)?.kept.is_some();
+    let has_gap = match compare(&mut snapshot, state, progress).await {
+        Err(Error::Difference(text)) => return Err(Error::Difference(format!("{text}. {ACTION}"))),
+        compared => compared?.kept.is_some(),
+    };
     // In a gap, keys that the source never had look like keys that it has deleted.
     if has_gap && !is_successor(host, source, state).await? {
         return Err(Error::Obstacle(format!(
@@ -176,13 +199,6 @@ async fn require_contained<H: Host>(
         )));
     }
     Ok(())
-}
-
-fn with_action(error: Error) -> Error {
-    match error {
-        Error::Difference(text) => Error::Difference(format!("{text}. {ACTION}")),
-        other => other,
-    }
 }
 
 /// Returns whether the source was promoted with all of this cluster's revisions: from this cluster,

@@ -15,6 +15,8 @@ pub const STALE_LAG: Duration = Duration::from_secs(30);
 
 pub(crate) const NO_URLS: &str =
     "this member has no --follow; give all members the same, or run `raft-kv follow start URLS`";
+pub(crate) const STEP_WHEN_BROKEN: &str = "run `raft-kv follow restart`, which discards this copy. If \
+    the copy is the better one, run `raft-kv follow promote --source-lost --force`";
 /// The reason why a member must not relay.
 pub const CANNOT_RELAY: &str = "relaying would let clients without a certificate use --follow-cert; set \
     --trusted-ca-file, and listen for clients with TLS only. Set --client-cert-auth only if the source has it";
@@ -184,10 +186,7 @@ fn next_step(state: &State, contact: &Contact, status: &StatusResponse) -> Strin
             "restore the link to the source. If the source is lost, run `raft-kv follow promote \
              --source-lost`"
         }
-        pb::State::Broken => {
-            "run `raft-kv follow restart`, which discards this copy. If the copy is the better one, \
-             run `raft-kv follow promote --source-lost --force`"
-        }
+        pb::State::Broken => STEP_WHEN_BROKEN,
         _ if contact.is_source_fenced => {
             "if an operator has fenced the source, run `raft-kv follow promote`. Otherwise run \
              `raft-kv follow start URLS` with its successor's URLs"

@@ -23,23 +23,27 @@ pub(crate) async fn forget(host: &impl Host, named: &[String]) -> Result<String,
     let (dropped, kept): (Vec<String>, Vec<String>) =
         of_source.into_iter().partition(|url| named.contains(url));
     let ends_source = named.is_empty() || !dropped.is_empty() && kept.is_empty();
-    let ends_all = named.is_empty() && following.source == 0;
-    let mut rivals = following.rivals.clone();
-    rivals.retain_mut(|it| {
-        it.urls.retain(|url| !named.contains(url));
-        !(it.urls.is_empty() || ends_all || ends_source && is_old_source(following, it))
-    });
     if ends_source {
         commit(host, Step::Stop(true)).await?;
-        let session = host.state().following().session;
-        set(host, rivals, session).await?;
+        let stopped = &host.state().cluster.following;
+        let ends_all = named.is_empty() && stopped.source == 0;
+        let mut rivals = stopped.rivals.clone();
+        rivals.retain_mut(|it| {
+            it.urls.retain(|url| !named.contains(url));
+            !(it.urls.is_empty() || ends_all || is_old_source(stopped, it))
+        });
+        set(host, rivals, stopped.session).await?;
     } else if let Some(url) = dropped.iter().find(|url| host.urls().contains(url)) {
         return Err(Error::Obstacle(format!(
             "{url} is in --follow; first remove it there at all members. To stop watching the old \
              source at all its URLs, run `raft-kv follow stop` without URLs"
         )));
     } else {
-        let step = SetRivals { session: following.session, rivals, dropped_urls: dropped.clone() };
+        let step = SetRivals {
+            session: following.session,
+            rivals: Vec::new(),
+            dropped_urls: named.to_vec(),
+        };
         commit(host, Step::SetRivals(step)).await?;
     }
     let ended = if named.is_empty() { "its old source".to_owned() } else { named.join(",") };

@@ -112,11 +112,15 @@ fn stopped_standby_starts_only_if_its_restored_source_has_lost_nothing() {
                 world.compact_source(0);
                 sleep(ms(10_000)).await;
                 match order(Order::Start).await {
-                    Err(Error::Difference(text)) if has_loss => assert!(text.contains("restart")),
+                    Err(Error::Difference(text)) if has_loss => {
+                        assert!(text.contains("restart") && text.contains("--force"), "{text}");
+                        order(Order::ForcedTakeOver).await.unwrap();
+                        let own = world.follower().committed.borrow();
+                        assert!(keys(own.store.as_view(), 0).iter().any(|it| it.key == "lost"));
+                    }
                     Ok(_) if !has_loss => world.until_current().await,
                     other => panic!("{release:?}, {new_puts} puts: {other:?}"),
                 }
-                assert_eq!(world.follower().following().is_stopped, has_loss);
             });
         }
     }

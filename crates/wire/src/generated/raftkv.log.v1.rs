@@ -316,7 +316,7 @@ pub struct SetRivals {
     pub session: u64,
     #[prost(message, repeated, tag = "2")]
     pub rivals: ::prost::alloc::vec::Vec<crate::checkpoint::Rival>,
-    /// To remove from `Following.urls`, which a primary watches too.
+    /// If there are any, a primary instead removes these from its rivals and from `Following.urls`.
     #[prost(string, repeated, tag = "3")]
     pub dropped_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }

@@ -196,12 +196,18 @@ impl Following {
                     self.0.session = self.session.wrapping_add(1);
                 }
             }
-            Step::SetRivals(ref set) if set.session == self.session => {
+            Step::SetRivals(ref set) if set.session != self.session => return false,
+            Step::SetRivals(ref set) if set.dropped_urls.is_empty() => {
                 self.0.rivals.clone_from(&set.rivals);
-                // A cluster that has stepped down meanwhile has its successor's URLs there.
-                if self.successor.is_none() {
-                    self.0.urls.retain(|url| !set.dropped_urls.contains(url));
+            }
+            Step::SetRivals(ref set) if self.is_primary() => {
+                let rivals = self.0.rivals.iter_mut().map(|it| &mut it.urls);
+                for urls in rivals.chain([&mut self.0.urls]) {
+                    urls.retain(|url| !set.dropped_urls.contains(url));
                 }
+                self.0.rivals.retain(|it| !it.urls.is_empty());
+                // As for a stop, this voids a late step with the earlier list.
+                self.0.session = self.session.wrapping_add(1);
             }
             Step::NotePosition(note) if self.is_session(note.session) => {
                 self.0.source_position = note.position;

@@ -165,6 +165,20 @@ mod tests {
     }
 
     #[test]
+    fn late_list_of_rivals_restores_no_dropped_url() {
+        use wire::log::{SetRivals, follow_change::Step};
+        let urls = vec!["a".to_owned(), "b".to_owned()];
+        let rivals = vec![pb::Rival { urls: urls.clone(), ..Default::default() }];
+        let mut following = Following(pb::Following { urls, ..Default::default() });
+        let applied = [vec![], vec!["a".to_owned()], vec![]].map(|dropped_urls| {
+            let step = SetRivals { session: 0, rivals: rivals.clone(), dropped_urls };
+            following.apply_switchover(&Step::SetRivals(step), &mut Store::new(), &Auth::default())
+        });
+        assert_eq!(applied, [true, true, false]);
+        assert_eq!([&following.urls, &following.rivals[0].urls], [&["b"]; 2]);
+    }
+
+    #[test]
     fn following_after_a_takeover_gives_up_its_fence_but_never_the_operators() {
         for (first_attempt, given_up) in [(0, vec![]), (7, vec![7])] {
             let (phase, mut store) = (Phase::Fenced.into(), Store::new());
