@@ -86,6 +86,10 @@ async fn end_stop<H: Host>(
     progress: Progress<'_>,
 ) -> Result<(), Error> {
     let checked = require_copyable(host, state, source, progress).await;
+    // The check may take minutes, and this step applies in any session.
+    if current(host).await?.following().session != step.session {
+        return Err(Error::Superseded);
+    }
     let Err(Error::Difference(text)) = checked else {
         checked?;
         return commit(host, Step::Start(step)).await;

@@ -74,7 +74,8 @@ pub(crate) async fn copy<H: Host>(
     copying.batch.commit(host, true).await
 }
 
-/// Fails if the source was restored so that [`copy`] would refuse it. The `state` is from before the call.
+/// Fails if the source's revision or position shows a restore that [`copy`] would refuse. The `state`
+/// is from before the call.
 pub(crate) async fn require_copyable<H: Host>(
     host: &H,
     state: &State,

@@ -171,8 +171,8 @@ fn next_step(state: &State, contact: &Contact, status: &StatusResponse) -> Strin
         pb::State::Promoting => "wait for the promotion",
         pb::State::Fenced => next_step_when_fenced(following.successor, status.revision, cause),
         _ if following.is_stopped => {
-            "run `raft-kv follow start`. If the source was restored meanwhile, run `raft-kv follow \
-             restart`, which discards this copy"
+            "run `raft-kv follow start`. If that finds a restored source, `raft-kv follow restart` \
+             can discard this copy"
         }
         _ if cause == Some(Cause::Standby) => {
             "run `raft-kv follow start URLS` with the primary's URLs. If no cluster accepts writes, \
