@@ -28,7 +28,7 @@ const REPAIR_RETRY_ELECTIONS: u64 = 10;
 
 /// Election timeouts for which files and entries are kept after a peer's last request.
 const HOLD_ELECTIONS: u64 = 2;
-/// The election timeouts for which a full disk keeps a little log for a peer that is catching up.
+/// How many of the longest election timeouts a full disk keeps a little log for a peer.
 const FULL_HOLD_ELECTIONS: u64 = 20;
 
 /// Election timeouts until a checkpoint for which the disk is too small is requested again.

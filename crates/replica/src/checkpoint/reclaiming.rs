@@ -22,6 +22,8 @@ pub(crate) struct Reclaiming {
     /// Whether the next attempt is due, and waits for the checkpoint thread or the log.
     is_waiting: bool,
     last: Option<Attempt>,
+    /// Whether that attempt had little to gain. After any other, a peer may hold much of the space.
+    was_minor: bool,
     /// Bytes that the log has taken on the disk since the last attempt.
     log_bytes: u64,
     /// The attempts that were repeated since the last one that wrote a checkpoint, or ended.
@@ -68,19 +70,27 @@ impl Reclaiming {
         (now, peer_ticks): (u64, u64),
         (applied, store_bytes): (Index, Option<u64>),
     ) -> bool {
-        let gains = |last: Attempt| {
+        let gains_little = |last: &Attempt| {
             let freed = store_bytes.map_or(0, |bytes| last.store_bytes.saturating_sub(bytes));
-            let may_wait = disk.level() == DiskLevel::Full && last.applied != FAILED;
-            self.log_bytes + freed >= disk.worthwhile_bytes()
-                || disk.level() >= DiskLevel::Short
-                    && applied > last.applied
-                    && now >= last.retry_at + if may_wait { peer_ticks } else { 0 }
+            self.log_bytes + freed < disk.worthwhile_bytes()
         };
-        let is_due = !self.is_waiting
-            && self.running.is_none()
-            && (!self.queued.is_empty()
-                || disk.level() >= DiskLevel::Low && self.last.is_none_or(gains));
-        self.is_waiting |= is_due;
+        let recent = self.last.filter(gains_little).filter(|_| self.queued.is_empty());
+        let delay = if disk.level() == DiskLevel::Full && self.was_minor { peer_ticks } else { 0 };
+        let is_wanted = match recent {
+            Some(last) => {
+                disk.level() >= DiskLevel::Short
+                    && applied > last.applied
+                    && now >= last.retry_at + delay
+            }
+            None => disk.level() >= DiskLevel::Low || !self.queued.is_empty(),
+        };
+        let is_due = is_wanted && !self.is_waiting && self.running.is_none();
+        if is_due {
+            self.is_waiting = true;
+            self.was_minor = recent.is_some_and(|last| last.applied != FAILED);
+        } else if self.is_waiting {
+            self.was_minor &= recent.is_some();
+        }
         is_due
     }
 
@@ -105,7 +115,7 @@ impl Reclaiming {
     /// Continues with another checkpoint, because there was only space to rewrite a part of the files.
     pub(super) fn repeat(&mut self) {
         self.queued.extend(self.running.take().unwrap_or_default());
-        (self.is_waiting, self.retries) = (true, 0);
+        (self.is_waiting, self.was_minor, self.retries) = (true, false, 0);
     }
 
     /// Repeats an attempt that has lacked space, because the log may have taken a part of the space
@@ -126,12 +136,38 @@ impl Reclaiming {
         let Some(requests) = self.running.take() else { return Vec::new() };
         self.retries = 0;
         if has_failed && let Some(last) = &mut self.last {
-            last.applied = FAILED;
+            (last.applied, self.was_minor) = (FAILED, false);
         }
         requests
     }
 
     pub(super) fn assert_invariants(&self) {
         assert!(!(self.is_waiting && self.is_running()), "attempts to free space never overlap");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn peer_delays_no_attempt_after_one_that_had_much_to_gain() {
+        let (mut disk, mut reclaiming) = (DiskPressure::new(1600), Reclaiming::default());
+        disk.note_space(wal::Space { free_bytes: 0, spare_bytes: 0, reserved_bytes: 1600 });
+        disk.update(0, false, (0, 1));
+        let mut attempts = Vec::new();
+        for now in 1..30 {
+            reclaiming.note_write(if now == 15 { 100 } else { 1 });
+            if reclaiming.becomes_due(&disk, (now, 10), (Index(now), Some(0))) {
+                reclaiming.begin(Attempt {
+                    applied: Index(now),
+                    store_bytes: 0,
+                    retry_at: now + 1,
+                });
+                reclaiming.end(false);
+                attempts.push(now);
+            }
+        }
+        assert_eq!(attempts, [1, 2, 13, 15, 16, 27]);
     }
 }
