@@ -279,6 +279,7 @@ impl Checkpoints {
         self.sizes.note_frozen(store_bytes, true);
         let (state, pinned) =
             (context.state.freeze_now(&context.node), self.retention.pinned(context.now));
+        pinned.iter().for_each(|index| self.reclaiming.note_kept(*index));
         outbox.checkpoints.push(CheckpointWork::Reclaim(state, pinned));
     }
 
@@ -317,6 +318,7 @@ impl Checkpoints {
     fn on_reclaimed(&mut self, context: &mut Context, written: &Written, outbox: &mut Outbox) {
         self.end_write(context, written);
         let removable = self.retention.removable(written.at.index, context.now);
+        self.reclaiming.note_kept(removable);
         self.cut_soon(context, removable, outbox);
         if written.can_free_more {
             self.reclaiming.repeat();

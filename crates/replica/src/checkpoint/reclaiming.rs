@@ -33,6 +33,7 @@ pub(crate) struct Reclaiming {
 /// The state of a member at an attempt.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Attempt {
+    /// The applied index, or an earlier one after which files or log were kept.
     pub(super) applied: Index,
     pub(super) store_bytes: u64,
     /// The tick from which a short disk is worth another attempt, however little has changed.
@@ -97,6 +98,11 @@ impl Reclaiming {
     /// Notes the size of the store, from which a later shrinking is measured.
     pub(super) fn note_store(&mut self, store_bytes: u64) {
         self.last.iter_mut().for_each(|last| last.store_bytes = last.store_bytes.max(store_bytes));
+    }
+
+    /// Notes that the attempt keeps files or log after this entry, so that a retry needs no new entry.
+    pub(super) fn note_kept(&mut self, after: Index) {
+        self.last.iter_mut().for_each(|last| last.applied = last.applied.min(after));
     }
 
     pub(super) fn is_waiting(&self) -> bool {

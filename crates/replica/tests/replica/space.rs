@@ -330,6 +330,48 @@ fn full_leader_keeps_its_checkpoint_for_a_while_if_a_peer_is_fetching_it() {
 }
 
 #[test]
+fn idle_leader_frees_what_a_peer_has_held_during_its_last_attempt() {
+    // The peer holds only log, or also files if a failed write is repeated.
+    for fails_once in [false, true] {
+        let space = SpaceLimits { reserve_bytes: 16 << 20, ..NO_LIMITS };
+        let (mut cluster, leader) = cluster_with(3, space, 100_000);
+        let behind = cluster.follower();
+        cluster.crash(behind, || true);
+        put_many(&mut cluster, leader, 130, "v");
+        cluster.loses = |message| matches!(message, replica::PeerMessage::ChunkRequest(_));
+        cluster.start(behind);
+        cluster.connect_all();
+        cluster.tick(20);
+        let full = wal::Space { free_bytes: 0, spare_bytes: 0, reserved_bytes: 16 << 20 };
+        cluster.reported_space.insert(leader, full);
+        cluster.tick(100);
+
+        cluster.hung = Some(Vec::new());
+        let delete = DeleteRangeRequest { key: "key 0000".into(), ..Default::default() };
+        write(&mut cluster, leader, Proposal::new(RequestKind::DeleteRange, &delete));
+        cluster.tick(500);
+        let mut hung = cluster.hung.take().unwrap().into_iter();
+        let request = hung.find(|it| matches!(it, replica::CheckpointWork::Reclaim(..))).unwrap();
+        let life = cluster.slots.get_mut(&leader).unwrap().life.as_mut().unwrap();
+        let event = if fails_once {
+            replica::CheckpointEvent::Failed(std::io::ErrorKind::StorageFull)
+        } else {
+            life.checkpoints.carry_out(request, &mut |_| Ok(true)).unwrap().unwrap()
+        };
+        cluster.round(leader, vec![Input::Checkpoints(event)]);
+        cluster.crash(behind, || true);
+
+        let is_retried = |cluster: &mut Cluster| {
+            cluster.digests.clear();
+            cluster.tick(100);
+            !cluster.digests.is_empty()
+        };
+        assert!(is_retried(&mut cluster), "{fails_once}");
+        assert!(!is_retried(&mut cluster), "nothing is left to free");
+    }
+}
+
+#[test]
 fn restarts_do_not_postpone_checkpoints() {
     let (mut cluster, leader) = cluster_with(1, NO_LIMITS, 300_000);
     for _ in 0..20 {
