@@ -4,7 +4,7 @@ use crate::comparison::compare;
 use crate::copy::require_copyable;
 use crate::download::Download;
 use crate::error::Error;
-use crate::host::{Connection, Host, Progress, State, commit, current, report};
+use crate::host::{Connection, Host, Progress, State, commit, current, report, urls};
 use crate::promotion::first_attempt;
 use crate::rivals;
 use crate::source::{Kind, Source};
@@ -47,6 +47,7 @@ pub(crate) async fn start(
     if following.follows() && following.source == source.cluster && following.difference.is_empty()
     {
         step.attach = None;
+        refuse_clone(host, &state, &source, &step.urls, progress).await?;
         if following.is_stopped {
             end_stop(host, &state, &source, step, progress).await?;
         } else if !step.urls.is_empty() {
@@ -75,6 +76,34 @@ pub(crate) async fn start(
     } else {
         format!("The data is equal up to revision {revision}. {follows}")
     })
+}
+
+/// Fails if new URLs lead to a cluster that differs, while the source that this one has copied is still
+/// at the URLs that they would replace. A trial restore can have the id of its original.
+async fn refuse_clone<H: Host>(
+    host: &H,
+    state: &State,
+    named: &Source<H::Connection>,
+    new_urls: &[String],
+    progress: Progress<'_>,
+) -> Result<(), Error> {
+    let mut known = urls(host);
+    if new_urls.iter().all(|url| known.contains(url)) {
+        return Ok(());
+    }
+    known.retain(|url| !new_urls.contains(url));
+    let id = named.cluster;
+    if let Err(Error::Difference(text)) = require_copyable(host, state, named, progress).await
+        && let Ok(original) = Source::first_of(host, &known, 0, &|it| it.require(id)).await
+        && require_copyable(host, state, &original, progress).await.is_ok()
+    {
+        return Err(Error::Obstacle(format!(
+            "the source still responds at {}, and these URLs lead to another cluster with its id: \
+             {text}. Nothing was changed. To replace the source, stop it first",
+            known.join(",")
+        )));
+    }
+    Ok(())
 }
 
 /// Commits the step that starts a stopped standby, and fails if that differs from its source by now.

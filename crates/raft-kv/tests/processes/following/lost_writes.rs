@@ -3,7 +3,7 @@
 use super::restore;
 use crate::support::block_on;
 use crate::support::cluster::Kind;
-use crate::support::command::{assert_prints, stdout};
+use crate::support::command::{Run as _, assert_prints, raft_kv, stdout};
 use crate::support::site::{Site, put};
 use crate::support::store::until;
 use std::fs::File;
@@ -57,6 +57,43 @@ fn restored_source_and_its_successor_delete_no_key() {
         successor.succeeds("follow promote --yes").await;
         let start = format!("follow start https://{}", successor.cluster.members[0].endpoint());
         assert_prints(&standby.run(&start).await, false, &["cannot show that it has all"]);
+    });
+}
+
+#[test]
+fn trial_restore_with_the_id_of_the_source_does_not_replace_it() {
+    block_on(async {
+        let mut source = Site::source(Kind::RaftKv, 1, None).await;
+        let file = source.path("earlier.db");
+        stdout(source.run(&format!("snapshot save {file}")).await);
+        source.succeeds("put key-a later").await;
+        let standby = source.start_follower(1, &[]).await;
+        let urls = standby.status().await["source_urls"].clone();
+
+        let mut trial = source.follower(1, &[]);
+        let (original, member) = (&source.cluster.members[0], &mut trial.cluster.members[0]);
+        let mut flags = original.restore_flags();
+        flags.retain(|flag| !flag.starts_with("--data-dir"));
+        raft_kv("snapshot restore --data-dir")
+            .arg(member.data_dir())
+            .arg(&file)
+            .args(flags)
+            .succeeds();
+        member.remove_flag("follow");
+        let start = format!("follow start https://{}", member.endpoint());
+        // A copy does not start while it reaches its original.
+        source.kill();
+        trial.start();
+        trial.succeeds("get key-a").await;
+        source.start();
+        source.succeeds("get key-a").await;
+
+        for next in ["follow stop", "follow start"] {
+            assert_prints(&standby.run(&start).await, false, &["Nothing was changed"]);
+            assert_eq!(standby.status().await["source_urls"], urls);
+            standby.succeeds(next).await;
+        }
+        standby.succeeds("follow verify").await;
     });
 }
 
