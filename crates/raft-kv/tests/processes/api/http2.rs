@@ -573,7 +573,8 @@ fn etcd_passes_the_same_checks() {
 fn etcds_client_libraries_of_then_and_now_are_served() {
     block_on(async {
         let cluster = Cluster::start(Kind::under_test(), 3, &[]).await;
-        for release in ["3.5.0", "3.7"] {
+        // The old library shares no package with the other Go programs, so its build is long.
+        for release in sized(vec!["3.7"], vec!["3.5.0", "3.7"]) {
             let program = peer::client(release);
             let output = Command::new(program).arg(cluster.endpoints().join(",")).output().unwrap();
             let said = String::from_utf8_lossy(&output.stderr);
