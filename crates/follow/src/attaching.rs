@@ -5,6 +5,7 @@ use crate::copy::require_copyable;
 use crate::download::Download;
 use crate::error::Error;
 use crate::host::{Connection, Host, Progress, State, commit, current, report, urls};
+use crate::positions::Reading;
 use crate::promotion::first_attempt;
 use crate::rivals;
 use crate::source::{Kind, Source};
@@ -47,7 +48,9 @@ pub(crate) async fn start(
     if following.follows() && following.source == source.cluster && following.difference.is_empty()
     {
         step.attach = None;
-        refuse_clone(host, &state, &source, &step.urls, progress).await?;
+        if !step.urls.is_empty() {
+            refuse_clone(host, &state, &source).await?;
+        }
         if following.is_stopped {
             end_stop(host, &state, &source, step, progress).await?;
         } else if !step.urls.is_empty() {
@@ -78,32 +81,30 @@ pub(crate) async fn start(
     })
 }
 
-/// Fails if new URLs lead to a cluster that differs, while the source that this one has copied is still
-/// at the URLs that they would replace. A trial restore can have the id of its original.
+/// Fails if the named cluster was restored, while its original is still at the known URLs. A trial
+/// restore can have the same id and the same data, but a promotion must fence the original.
 async fn refuse_clone<H: Host>(
     host: &H,
     state: &State,
     named: &Source<H::Connection>,
-    new_urls: &[String],
-    progress: Progress<'_>,
 ) -> Result<(), Error> {
-    let mut known = urls(host);
-    if new_urls.iter().all(|url| known.contains(url)) {
-        return Ok(());
-    }
-    known.retain(|url| !new_urls.contains(url));
-    let id = named.cluster;
-    if let Err(Error::Difference(text)) = require_copyable(host, state, named, progress).await
+    let (known, id) = (urls(host), named.cluster);
+    if is_restored(named, state).await?
         && let Ok(original) = Source::first_of(host, &known, 0, &|it| it.require(id)).await
-        && require_copyable(host, state, &original, progress).await.is_ok()
+        && !is_restored(&original, state).await?
     {
         return Err(Error::Obstacle(format!(
-            "the source still responds at {}, and these URLs lead to another cluster with its id: \
-             {text}. Nothing was changed. To replace the source, stop it first",
+            "the source still responds at {}, and these URLs lead to another cluster with its id, \
+             such as a trial restore. Nothing was changed. To replace the source, stop it first",
             known.join(",")
         )));
     }
     Ok(())
+}
+
+async fn is_restored(source: &Source<impl Connection>, state: &State) -> Result<bool, Error> {
+    Ok(source.revision().await? < state.store.revision().0
+        || Reading::take(source).await?.shows_restore(state))
 }
 
 /// Commits the step that starts a stopped standby, and fails if that differs from its source by now.

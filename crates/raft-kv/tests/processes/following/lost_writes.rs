@@ -66,7 +66,6 @@ fn trial_restore_with_the_id_of_the_source_does_not_replace_it() {
         let mut source = Site::source(Kind::RaftKv, 1, None).await;
         let file = source.path("earlier.db");
         stdout(source.run(&format!("snapshot save {file}")).await);
-        source.succeeds("put key-a later").await;
         let standby = source.start_follower(1, &[]).await;
         let urls = standby.status().await["source_urls"].clone();
 
