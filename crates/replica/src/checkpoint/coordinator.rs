@@ -279,7 +279,8 @@ impl Checkpoints {
         self.sizes.note_frozen(store_bytes, true);
         let (state, pinned) =
             (context.state.freeze_now(&context.node), self.retention.pinned(context.now));
-        pinned.iter().for_each(|index| self.reclaiming.note_kept(*index));
+        // A pin at the applied index counts too: it keeps the files that this checkpoint rewrites.
+        pinned.iter().for_each(|index| self.reclaiming.note_kept(index.prev()));
         outbox.checkpoints.push(CheckpointWork::Reclaim(state, pinned));
     }
 

@@ -331,8 +331,9 @@ fn full_leader_keeps_its_checkpoint_for_a_while_if_a_peer_is_fetching_it() {
 
 #[test]
 fn idle_leader_frees_what_a_peer_has_held_during_its_last_attempt() {
-    // The peer holds only log, or also files if a failed write is repeated.
-    for fails_once in [false, true] {
+    // The peer holds only log, or also files if a failed write is repeated. Without an entry, those are
+    // of a checkpoint with the same index.
+    for (has_entry, fails_once) in [(true, false), (true, true), (false, true)] {
         let space = SpaceLimits { reserve_bytes: 16 << 20, ..NO_LIMITS };
         let (mut cluster, leader) = cluster_with(3, space, 100_000);
         let behind = cluster.follower();
@@ -344,14 +345,23 @@ fn idle_leader_frees_what_a_peer_has_held_during_its_last_attempt() {
         cluster.tick(20);
         let full = wal::Space { free_bytes: 0, spare_bytes: 0, reserved_bytes: 16 << 20 };
         cluster.reported_space.insert(leader, full);
-        cluster.tick(100);
+        cluster.tick(600);
 
         cluster.hung = Some(Vec::new());
-        let delete = DeleteRangeRequest { key: "key 0000".into(), ..Default::default() };
-        write(&mut cluster, leader, Proposal::new(RequestKind::DeleteRange, &delete));
-        cluster.tick(500);
-        let mut hung = cluster.hung.take().unwrap().into_iter();
-        let request = hung.find(|it| matches!(it, replica::CheckpointWork::Reclaim(..))).unwrap();
+        if has_entry {
+            let delete = DeleteRangeRequest { key: "key 0000".into(), ..Default::default() };
+            write(&mut cluster, leader, Proposal::new(RequestKind::DeleteRange, &delete));
+        } else {
+            let request = cluster.request();
+            cluster.round(leader, vec![Input::Defragment { request }]);
+        }
+        let is_reclaim = |work: &_| matches!(work, replica::CheckpointWork::Reclaim(..));
+        while !cluster.hung.iter().flatten().any(is_reclaim) {
+            cluster.tick(1);
+        }
+        // The next offer renews the peer's hold.
+        cluster.tick(8);
+        let request = cluster.hung.take().unwrap().into_iter().find(is_reclaim).unwrap();
         let life = cluster.slots.get_mut(&leader).unwrap().life.as_mut().unwrap();
         let event = if fails_once {
             replica::CheckpointEvent::Failed(std::io::ErrorKind::StorageFull)
@@ -366,7 +376,7 @@ fn idle_leader_frees_what_a_peer_has_held_during_its_last_attempt() {
             cluster.tick(100);
             !cluster.digests.is_empty()
         };
-        assert!(is_retried(&mut cluster), "{fails_once}");
+        assert!(is_retried(&mut cluster), "{has_entry}, {fails_once}");
         assert!(!is_retried(&mut cluster), "nothing is left to free");
     }
 }
