@@ -225,8 +225,10 @@ async fn require_contained<H: Host>(
         Err(Error::Difference(text)) => return Err(Error::Difference(format!("{text}. {ACTION}"))),
         compared => compared?.kept.is_some(),
     };
-    // In a gap, keys that the source never had look like keys that it has deleted.
-    if has_gap && !is_successor(host, source, state).await? {
+    // In a gap, keys that the source never had look like keys that it has deleted. After a restore of
+    // this cluster, equal revision numbers may stand for other writes.
+    let was_restored = state.cluster.auth.has_new_history_since(&snapshot.auth);
+    if has_gap && (was_restored || !is_successor(host, source, state).await?) {
         return Err(Error::Obstacle(format!(
             "the source has compacted past revision {revision}, so it cannot show that it has all of \
              this cluster's writes. {ACTION}"

@@ -210,6 +210,9 @@ impl World {
         (life.may_overlap, life.is_cutover_overruled) = (true, true);
         life.restored_at = Some(Instant::now());
         drop(life);
+        let mut users = machine.auth.to_etcd();
+        users.revision += 1_000_000_000;
+        machine.auth = replica::Auth::from_etcd(users).unwrap().into();
         if self.one_in(2) {
             machine.store = machine.store.bumped(1_000_000_000).unwrap();
         }

@@ -246,6 +246,29 @@ fn restored_successor_keeps_its_generation() {
 }
 
 #[test]
+fn restored_primary_with_other_writes_up_to_the_promoted_revision_keeps_them() {
+    block_on(async {
+        let (mut first, mut second) = pair(1, 1).await;
+        let file = first.path("earlier.db");
+        stdout(first.run(&format!("snapshot save {file}")).await);
+        let promoted = put(&first.bob(), "key-b", "copied").await;
+        second.succeeds("get key-b").await;
+        restore(&mut first, &file);
+        second.succeeds(FAIL_OVER).await;
+        second.succeeds("del key-b").await;
+        let last = put(&second.bob(), "key-c", "new").await;
+        second.succeeds(&format!("compaction {last}")).await;
+        second.kill();
+        first.start();
+        first.succeeds("get key-a").await;
+        assert_eq!(put(&first.bob(), "key-c", "only-here").await, promoted);
+        second.start();
+        first.until_state("fenced").await;
+        assert_prints(&first.run("follow start").await, false, &["cannot show that it has all"]);
+    });
+}
+
+#[test]
 fn source_is_not_lost_while_another_member_reaches_it() {
     block_on(async {
         let source = Site::source(Kind::RaftKv, 1, None).await;
