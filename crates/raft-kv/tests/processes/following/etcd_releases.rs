@@ -42,7 +42,8 @@ async fn check_without_users(program: Option<&Path>) {
         alice.get("closed").await.is_err_and(|it| it.code() == Code::PermissionDenied)
     })
     .await;
-    requests.send(create_watch("closed", "").into()).unwrap();
+    // The relay may have ended the stream already.
+    let _ = requests.send(create_watch("closed", "").into());
     if let Ok(Some(response)) = responses.message().await {
         assert!(pb::WatchResponse::decode(response).unwrap().canceled);
     }
