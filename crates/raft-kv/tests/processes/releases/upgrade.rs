@@ -39,6 +39,12 @@ const LEASE_TTL: i64 = 86_400;
 const FILLERS_MAX: usize = 1000;
 
 #[test]
+#[ignore = "needs a binary of commit c965d5f4 in RAFT_KV_BINARY_C965D5F4"]
+fn rolling_upgrade_from_c965d5f4_loses_nothing() {
+    run_alone(upgrade_from(&binary("c965d5f4"), FeatureLevel(19)));
+}
+
+#[test]
 #[ignore = "needs a binary of commit 50e6af11 in RAFT_KV_BINARY_50E6AF11"]
 fn rolling_upgrade_from_50e6af11_loses_nothing() {
     run_alone(upgrade_from(&binary("50e6af11"), FeatureLevel(15)));
