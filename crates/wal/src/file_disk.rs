@@ -4,9 +4,9 @@
 //! through the standard library, which issues `F_FULLFSYNC` on Apple systems. A plain `fsync`, as
 //! in `rustix`, would leave the data in the drive's volatile cache there.
 //!
-//! On Linux, whole blocks bypass the page cache and a durable write is one system call, if the file
-//! system supports that. Reads always go through the page cache: the kernel flushes and drops its
-//! copy of a block before a direct write to it.
+//! On Linux with ext4 or XFS, whole blocks bypass the page cache and a durable write is one system
+//! call. Reads always go through the page cache: the kernel flushes and drops its copy of a block
+//! before a direct write to it.
 
 mod deadlines;
 mod handle;
@@ -476,7 +476,7 @@ mod tests {
         let calls = FileCalls::Linux { direct: None };
         let file = DiskFileHandle { calls, ..disk.create("file").unwrap() };
         write_and_read(&file);
-        // A file system of the kernel has no files without names.
-        assert!(!linux::supports_direct_writes(Path::new("/proc")));
+        // tmpfs accepts direct writes since Linux 6.6.
+        assert!(!linux::supports_direct_writes(Path::new("/dev/shm")));
     }
 }

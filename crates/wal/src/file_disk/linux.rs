@@ -7,7 +7,7 @@ use std::path::Path;
 
 use rustix::fs::{
     Advice, FallocateFlags, IFlags, Mode, OFlags, ResolveFlags, fadvise, fallocate, ioctl_getflags,
-    ioctl_setflags, openat, openat2,
+    ioctl_setflags, openat, openat2, statfs,
 };
 use rustix::io::{Errno, ReadWriteFlags, preadv2, pwritev2};
 
@@ -17,10 +17,18 @@ use crate::sector::BLOCK;
 /// `O_DIRECT`: writes bypass the page cache.
 const DIRECT: i32 = OFlags::DIRECT.bits() as i32;
 
-/// Returns whether [`write_through`] works in this directory, by trying it on an unnamed file.
+/// The `f_type` of ext4 and of XFS, on which direct writes are tested against power loss.
 ///
-/// Some file systems reject `O_DIRECT` or `O_TMPFILE`, and some sandboxes reject `pwritev2`.
+/// Other file systems accept them too, but need not recover them. btrfs can log an extent that does
+/// not exist for a direct write into preallocated space, and then does not mount after a power loss.
+const DIRECT_FILE_SYSTEMS: [u32; 2] = [0xef53, 0x5846_5342];
+
+/// Returns whether [`write_through`] is safe on this directory's file system, and works on an
+/// unnamed file. Some mounts reject `O_DIRECT` or `O_TMPFILE`, and some sandboxes reject `pwritev2`.
 pub(super) fn supports_direct_writes(directory: &Path) -> bool {
+    if !statfs(directory).is_ok_and(|found| DIRECT_FILE_SYSTEMS.contains(&(found.f_type as u32))) {
+        return false;
+    }
     let flags = DIRECT | OFlags::TMPFILE.bits() as i32;
     let file = OpenOptions::new().write(true).mode(0o600).custom_flags(flags).open(directory);
     file.is_ok_and(|file| write_through(&file, &BlockBuffer::zeroed(BLOCK), 0).is_ok())
