@@ -1,7 +1,7 @@
 //! Compresses the values of one file in memory, with a dictionary of samples of those values.
 
-use super::HeaderPlace;
 use super::header::Header;
+use super::{HeaderPlace, decompress};
 use crate::value::Stub;
 use bytes::Bytes;
 use zstd::zstd_safe::{CCtx, CParameter, DictAttachPref, compress_bound};
@@ -104,15 +104,19 @@ impl Compressor {
     }
 
     /// Adds the next values, and returns the bytes that compressing them has saved.
+    ///
+    /// A frame is kept only if it decodes to its value, because the file will replace the other copies.
     pub fn add(&mut self, values: &[Bytes]) -> usize {
         let longest = values.iter().map(Bytes::len).max().unwrap_or(0);
         let mut frame = Vec::with_capacity(compress_bound(longest));
-        let (mut part, mut saved) = (Vec::new(), 0);
+        let (mut part, mut saved, mut decoded) = (Vec::new(), 0, vec![0; longest]);
         for value in values {
-            let stored = match self.context.compress2(&mut frame, value) {
-                Ok(len) if len < value.len() => &frame[..len],
-                _ => &value[..],
-            };
+            let decoded = &mut decoded[..value.len()];
+            let is_usable = self.context.compress2(&mut frame, value).is_ok()
+                && frame.len() < value.len()
+                && decompress(&frame, &self.dictionary, decoded)
+                && *decoded == **value;
+            let stored = if is_usable { &frame[..] } else { &value[..] };
             self.lens.push([value.len() as u32, stored.len() as u32]);
             part.extend_from_slice(stored);
             saved += value.len() - stored.len();
@@ -140,5 +144,21 @@ impl Compressor {
         parts.insert(0, padded(offsets[0]));
         parts.push(padded(offsets[1] - values_end));
         Some((HeaderPlace { offsets, stub: Stub::of(&header) }, parts))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn frame_that_decodes_to_other_bytes_is_replaced_by_its_value() {
+        let values = [Bytes::from(splitmix64::SplitMix64::new(1).bytes(1000))];
+        let samples = [values[0].clone(), values[0].clone()];
+        let mut compressor = Compressor::new(Compression::default(), &samples, 1 << 20).unwrap();
+        assert!(compressor.add(&values) > 900);
+        compressor.dictionary.iter_mut().for_each(|byte| *byte ^= 1);
+        assert_eq!(compressor.add(&values), 0);
+        assert_eq!(compressor.parts[1], values[0]);
     }
 }
