@@ -78,11 +78,6 @@ impl<F: DiskFile> CheckedWriter<F> {
         self.written + self.filled as u64
     }
 
-    /// Returns the bytes of content that are not in the file yet.
-    pub fn buffered(&self) -> usize {
-        self.filled
-    }
-
     /// Returns whether there is no content yet.
     pub fn is_empty(&self) -> bool {
         self.len() == 0

@@ -72,6 +72,12 @@ impl MemoryDisk {
         self.state().capacity = bytes;
     }
 
+    /// Refuses every creation or growth of a file that would leave fewer free bytes than these. A
+    /// real file system holds them back for its own records, and still reports them as free.
+    pub fn set_headroom(&self, bytes: u64) {
+        self.state().headroom = bytes;
+    }
+
     /// Returns whether there is a limit to what all files may have together.
     pub fn has_limited_capacity(&self) -> bool {
         self.state().capacity.is_some()

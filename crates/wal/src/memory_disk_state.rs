@@ -61,6 +61,8 @@ pub(crate) struct State {
     pub(crate) fault: Option<(usize, Fault)>,
     /// Maximum bytes of all files together.
     pub(crate) capacity: Option<u64>,
+    /// The part of the capacity that counts as free, but that no file can take.
+    pub(crate) headroom: u64,
     pub(crate) locked: bool,
     /// Reads of open files wait.
     pub(crate) reads_hang: bool,
@@ -215,8 +217,9 @@ impl State {
     }
 
     pub(crate) fn check_capacity(&self, more: usize) -> io::Result<()> {
+        let headroom = if more > 0 { self.headroom } else { 0 };
         match self.capacity {
-            Some(capacity) if self.len() + more as u64 > capacity => {
+            Some(capacity) if self.len() + more as u64 + headroom > capacity => {
                 Err(io::ErrorKind::StorageFull.into())
             }
             _ => Ok(()),

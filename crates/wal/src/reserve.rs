@@ -14,6 +14,17 @@ pub(crate) const NAME: &str = "raft-kv.reserve";
 /// The reserve grows in steps of at least its full length divided by this.
 pub(crate) const STEPS: u64 = 16;
 
+/// The bytes that the first retry of a refused operation gets for the file system's own records.
+const SURPLUS_BYTES_MIN: u64 = 16 << 10;
+
+/// A new file whose durable writes draw on the reserve of a disk, if it has been given one.
+pub struct DrawingFile<D: Disk> {
+    /// The file.
+    pub file: D::File,
+    /// The disk whose reserve the file may use.
+    pub reserve_of: Option<D>,
+}
+
 /// Creates the reserve, or enlarges it towards `bytes_max` by up to half of the free space. Returns
 /// its length.
 ///
@@ -35,13 +46,39 @@ pub(crate) fn restore<D: Disk>(disk: &D, bytes_max: u64) -> io::Result<u64> {
     }
 }
 
-/// Frees these bytes of the reserve, or all that it has. Another program may take whatever is not
-/// used at once.
-pub fn draw_on_reserve<D: Disk>(disk: &D, bytes: u64) {
+/// Runs an `operation` that writes about these `bytes`, and retries it with ever more of the reserve
+/// while the disk refuses it as full. It must repeat all that it has not made durable.
+///
+/// The free space does not show what an operation needs: XFS may refuse to create an empty file with
+/// 400 KiB free. The steps begin small, because another program may take whatever is left over.
+///
+/// # Errors
+/// Those of `operation`. After that of a full disk, no reserve is left.
+pub fn with_reserve<D: Disk, T>(
+    disk: &D,
+    bytes: u64,
+    mut operation: impl FnMut() -> io::Result<T>,
+) -> io::Result<T> {
+    let (mut surplus, mut has_more) = (SURPLUS_BYTES_MIN, true);
+    loop {
+        match operation() {
+            Err(error) if is_full(&error) && has_more && reserve_len(disk) > 0 => {
+                has_more = draw(disk, bytes.saturating_sub(disk.free_bytes()) + surplus);
+                surplus *= 2;
+            }
+            done => return done,
+        }
+    }
+}
+
+/// Frees these bytes of the reserve, or all that it has. Returns whether any are left.
+fn draw<D: Disk>(disk: &D, bytes: u64) -> bool {
     let left = whole_blocks(reserve_len(disk).saturating_sub(bytes));
-    if bytes > 0 && (left == 0 || disk.open(NAME).and_then(|file| file.allocate(left)).is_err()) {
+    let is_shortened = left > 0 && disk.open(NAME).and_then(|file| file.allocate(left)).is_ok();
+    if !is_shortened {
         release_reserve(disk);
     }
+    is_shortened
 }
 
 fn whole_blocks(bytes: u64) -> u64 {
@@ -56,4 +93,39 @@ pub fn reserve_len<D: Disk>(disk: &D) -> u64 {
 /// Frees the space of the reserve. Returns whether there was one.
 pub fn release_reserve<D: Disk>(disk: &D) -> bool {
     disk.open(NAME).is_ok() && disk.remove(NAME).is_ok()
+}
+
+impl<D: Disk> DiskFile for DrawingFile<D> {
+    fn len(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+
+    fn identity(&self) -> io::Result<u64> {
+        self.file.identity()
+    }
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.file.read_at(buffer, offset)
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.file.write_at(bytes, offset)
+    }
+
+    fn allocate(&self, len: u64) -> io::Result<()> {
+        self.file.allocate(len)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.file.sync()
+    }
+
+    fn write_durably(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        // The retry is safe after a failed sync, because it writes all unsynced bytes again.
+        let write = || self.file.write_durably(bytes, offset);
+        match &self.reserve_of {
+            Some(disk) => with_reserve(disk, bytes.len() as u64, write),
+            None => write(),
+        }
+    }
 }

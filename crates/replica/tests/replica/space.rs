@@ -488,10 +488,20 @@ fn disk_stays_full_while_a_checkpoint_that_cannot_fit_is_retried() {
 
 #[test]
 fn deletes_free_the_disk_although_another_program_has_long_taken_all_free_space() {
-    let space = SpaceLimits { reserve_bytes: 2 << 20, ..NO_LIMITS };
+    assert_deletes_free_a_full_disk(0);
+}
+
+#[test]
+fn deletes_free_a_full_disk_that_refuses_files_long_before_its_free_space_ends() {
+    assert_deletes_free_a_full_disk(470 << 10);
+}
+
+fn assert_deletes_free_a_full_disk(headroom: u64) {
+    let space = SpaceLimits { reserve_bytes: (2 << 20) + 30 * headroom, ..NO_LIMITS };
     let (mut cluster, leader) = cluster_with(1, space, 100_000);
     put_many(&mut cluster, leader, 200, "v");
     let disk = disk(&cluster, leader);
+    disk.set_headroom(headroom);
     for end in ["key 0001", "key 0002", "key 0003", "key 0004", "key 0005", "kez"] {
         disk.set_capacity(Some(disk.len()));
         free_before(&mut cluster, leader, end);

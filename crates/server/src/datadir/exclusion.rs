@@ -6,7 +6,7 @@
 
 use crate::base::urls::Url;
 use crate::datadir::layout::DataDir;
-use crate::datadir::text_files::{FORCED, TEXT_FILES};
+use crate::datadir::text_files::{FORCED, TEXT_FILES, with_reserve};
 use replica::{Exclusion, ReadState};
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -64,7 +64,7 @@ pub fn read(dir: &DataDir) -> Option<(Exclusion, String)> {
 pub fn set_aside(locked: &LockedDisk<FileDisk>, draw: u64) -> io::Result<()> {
     let data_dir = locked.disk().path();
     let aside = data_dir.join(format!("stale-{draw:x}"));
-    fs::create_dir(&aside)?;
+    with_reserve(data_dir, || fs::create_dir(&aside))?;
     info!(to = %aside.display(), "moving the stale files aside; delete them when no longer needed");
     let is_own = |name: &str| is_log_or_text(name) || replica::is_checkpoint_file(name);
     for name in names_with_meta_last(data_dir, is_own)? {
@@ -126,7 +126,7 @@ fn find(data_dir: &Path) -> Option<(Exclusion, PathBuf)> {
 }
 
 fn write(data_dir: &Path, marker: &Path, message: &str) -> io::Result<()> {
-    let mut file = File::create(marker)?;
+    let mut file = with_reserve(data_dir, || File::create(marker))?;
     File::open(data_dir)?.sync_all()?;
     file.write_all(format!("{message}\n").as_bytes())
 }

@@ -66,7 +66,8 @@ pub fn write_advertised(path: &Path, urls: &[Url]) -> io::Result<()> {
     if read_advertised(path).is_some_and(|recorded| recorded == urls) {
         return Ok(());
     }
-    write_synced(&path.join(ADVERTISED), &format!("{ADVERTISED_TITLE}{}\n", to_list(urls)))?;
+    let text = format!("{ADVERTISED_TITLE}{}\n", to_list(urls));
+    with_reserve(path, || write_synced(&path.join(ADVERTISED), &text))?;
     File::open(path)?.sync_all()
 }
 
@@ -80,9 +81,24 @@ pub fn write_members(path: &Path, cluster: &Cluster) -> io::Result<()> {
         return Ok(());
     }
     let unfinished = path.join(UNFINISHED);
-    write_synced(&unfinished, &text)?;
-    fs::rename(&unfinished, path.join(MEMBERS))?;
+    with_reserve(path, || {
+        write_synced(&unfinished, &text)?;
+        fs::rename(&unfinished, path.join(MEMBERS))
+    })?;
     File::open(path)?.sync_all()
+}
+
+/// Writes a small file in this directory, with space from the reserve if the disk is full.
+///
+/// # Errors
+/// Those of `write`.
+pub fn with_reserve<T>(path: &Path, mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    match write() {
+        Err(error) if wal::is_full(&error) => {
+            wal::with_reserve(&wal::FileDisk::open(path)?, 0, write)
+        }
+        written => written,
+    }
 }
 
 /// Returns whether a file is empty or begins like the text files of a member, and may be replaced.

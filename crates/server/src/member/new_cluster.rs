@@ -106,7 +106,7 @@ pub(super) fn follow_flag(
         warn!("{warning}");
     }
     let revision = force_new_cluster(locked, None, &mut drop, cluster, None)?.0;
-    let recorded = fs::write(data_dir.join(FORCED), "");
+    let recorded = text_files::with_reserve(data_dir, || fs::write(data_dir.join(FORCED), ""));
     recorded.and_then(|()| fs::File::open(data_dir)?.sync_all()).map_err(at)?;
     warn!(revision, "forced a new cluster with this member as its only member");
     Ok(())

@@ -1,6 +1,5 @@
 //! Opens the data directory at a start, and repairs it if necessary.
 
-use crate::base::cluster::Cluster;
 use crate::base::limits::{PROGRESS_INTERVAL, log_bytes_of_test};
 use crate::base::os::huge_pages::HugePages;
 use crate::base::os::random::random_u64;
@@ -68,7 +67,7 @@ pub(super) fn open_data(
     };
     let started = started.map_err(storage_error)?;
     // Now the directory is known to be this member's.
-    write_members(&setup.cluster, &files).map_err(at)?;
+    text_files::write_members(files.path(), &setup.cluster).map_err(at)?;
     exclusion::clear(files.path()).map_err(at)?;
     for warning in &started.warnings {
         warn!("{warning}");
@@ -101,15 +100,6 @@ fn prepare_memory(
     }
     files.limit_job_threads(config.sizes.memory.load_threads());
     Ok(HugePages::for_loading(store_bytes, config.sizes.memory.limit))
-}
-
-/// Writes the member list, with the space of the reserve if the disk is full.
-fn write_members(cluster: &Cluster, files: &FileDisk) -> io::Result<()> {
-    let write = || text_files::write_members(files.path(), cluster);
-    match write() {
-        Err(error) if wal::is_full(&error) && wal::release_reserve(files) => write(),
-        written => written,
-    }
 }
 
 /// Logs the identity of the member, and the log that it starts with.

@@ -134,13 +134,11 @@ pub(super) fn create_segment<D: Disk>(
     }
     if is_refused(&made) && reserve::reserve_len(disk) > 0 {
         let bytes = shortest.max(options.reserve_bytes / reserve::STEPS).min(options.segment_bytes);
-        // The surplus is for the file system's own records.
-        reserve::draw_on_reserve(disk, segment_len(bytes, len) + bytes / 16);
-        made = create(bytes);
-    }
-    if is_refused(&made) && release_reserve(disk) {
-        // More than the shortest, because another user of the disk may take the rest at once.
-        made = create((disk.free_bytes() / 2).clamp(shortest, options.segment_bytes));
+        made = reserve::with_reserve(disk, segment_len(bytes, len), || create(bytes));
+        if is_refused(&made) {
+            // More than the shortest, because another user of the disk may take the rest at once.
+            made = create((disk.free_bytes() / 2).clamp(shortest, options.segment_bytes));
+        }
     }
     made.map_err(|error| match is_full(&error) {
         true => io::Error::new(error.kind(), NoSpace(error)),

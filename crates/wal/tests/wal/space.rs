@@ -59,6 +59,19 @@ fn reserve_is_used_last_and_restored_when_there_is_space() {
 }
 
 #[test]
+fn segment_takes_only_a_part_of_the_reserve_if_the_file_system_needs_headroom() {
+    let (disk, mut wal) = create(1024);
+    wal.measure_space().unwrap();
+    disk.set_capacity(Some(disk.len()));
+    disk.set_headroom(30 * BLOCK);
+    for index in 1..100 {
+        let entry = Entry { id: EntryId { term: 1, index }, kind: 1, payload: Bytes::new() };
+        wal.append(&Batch { entries: vec![entry], ..Batch::default() }).unwrap();
+    }
+    assert!((850 * BLOCK..960 * BLOCK).contains(&wal::reserve_len(&disk)));
+}
+
+#[test]
 fn bytes_from_an_entry_span_segments() {
     let (disk, mut wal) = create(0);
     disk.set_capacity(Some(disk.len() + 4 * BLOCK));

@@ -63,7 +63,10 @@ impl Cluster {
     /// Leaves a disk only so many free bytes.
     pub(crate) fn fill_disk(&mut self, id: NodeId, free_bytes: u64) {
         self.faults.has_filled_a_disk = true;
+        // The ratio of XFS's headroom to the real reserve. Other disks can use every byte.
+        let headroom = id.0 % 2 * self.scenario.members.reserve_bytes / 32;
         let disk = &self.machine(id).disk;
+        disk.set_headroom(headroom);
         disk.set_capacity(Some(disk.len() + free_bytes));
         if let Some(boot) = self.process(id).map(|process| process.boot) {
             self.events.add(1, Event::Measure(id, boot));

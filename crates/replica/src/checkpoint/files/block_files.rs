@@ -10,7 +10,7 @@ use crate::checkpoint::work::Pace;
 use bytes::Bytes;
 use std::io;
 use store::{Checkpoint, CheckpointBlock, Compression, Moves};
-use wal::{CheckedWriter, ContentId, Disk};
+use wal::{ContentId, Disk};
 use wire::checkpoint::DataFile;
 
 /// The reason for a checkpoint.
@@ -101,11 +101,9 @@ impl<D: Disk> CheckpointFiles<D> {
         pace: Pace<'_>,
     ) -> io::Result<Option<Abort>> {
         let [_, name, _] = UNFINISHED;
-        self.draw_on_reserve(0, purpose);
-        let mut writer = CheckedWriter::new(self.disk.create(name)?);
+        let mut writer = self.create(name, purpose)?;
         let mut write = |parts: &[&[u8]], saved: usize| {
             let len: usize = parts.iter().map(|part| part.len()).sum();
-            self.draw_on_reserve((writer.buffered() + len) as u64, purpose);
             parts.iter().try_for_each(|part| writer.write(part))?;
             if pace(len + saved)? {
                 writer.hurry();
@@ -141,7 +139,7 @@ impl<D: Disk> CheckpointFiles<D> {
         if purpose == Purpose::Reclaim && kept.any(|kept| kept.digest == file.digest) {
             check_file(&self.disk, name, &mut Vec::new())?;
         }
-        self.disk.rename(name, &data_name(file.digest))?;
+        self.change_name(purpose, || self.disk.rename(name, &data_name(file.digest)))?;
         self.add_moves(new, &file, &encoded)?;
         new.files.push(file);
         Ok(None)

@@ -82,10 +82,7 @@ impl<D: Disk> CheckpointFiles<D> {
 
     /// Removes the member's own checkpoints. The marker tells a start that this is no corruption.
     fn remove_own(&mut self) -> io::Result<()> {
-        if self.disk.free_bytes() == 0 {
-            wal::release_reserve(&self.disk);
-        }
-        self.disk.create(OBSOLETE)?;
+        wal::with_reserve(&self.disk, 0, || self.disk.create(OBSOLETE))?;
         self.is_obsolete = true;
         self.disk.sync_directory()?;
         // Manifests first, so that none names a missing file after a crash.

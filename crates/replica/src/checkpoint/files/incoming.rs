@@ -6,6 +6,7 @@
 //! again, whatever broke in between. The last step reads the blocks of all files back.
 
 use crate::checkpoint::chunk::{Chunk, ChunkId};
+use crate::checkpoint::files::block_files::Purpose;
 use crate::checkpoint::files::file_check::content_id;
 use crate::checkpoint::files::loader::load;
 use crate::checkpoint::files::names::{ARRIVING, data_name};
@@ -213,7 +214,7 @@ impl<D: Disk> CheckpointFiles<D> {
         // starts again from this one.
         let mut manifest = Manifest { is_received: true, ..manifest };
         self.keep_lost_values(&mut manifest, &own);
-        self.write_manifest(&manifest)?;
+        self.write_manifest(&manifest, Purpose::Ordinary)?;
         if !self.fits_beside(&manifest, own.memory()) {
             return Ok(CheckpointEvent::Misfit(Misfit::MemoryForBoth));
         }

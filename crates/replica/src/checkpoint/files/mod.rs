@@ -49,7 +49,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use store::Compression;
-use wal::{CheckedWriter, Disk, is_damage, read_checked_file};
+use wal::{Disk, is_damage, read_checked_file};
 use wire::checkpoint::Manifest;
 
 /// Number of checkpoints that are kept.
@@ -290,7 +290,8 @@ impl<D: Disk> CheckpointFiles<D> {
         divergence.keys = divergence.files.first().and_then(|file| self.keys_of(*file));
         if divergence.verdict == Verdict::Outvoted {
             // An entry may have changed before it got its checksum: then the log makes the same state again.
-            let _ = self.disk.create(OUTVOTED).and_then(|_| self.disk.sync_directory());
+            let _ = wal::with_reserve(&self.disk, 0, || self.disk.create(OUTVOTED))
+                .and_then(|_| self.disk.sync_directory());
             // Earlier ones may have the same fault, and nobody may have noticed.
             self.incoming = None;
             self.kept.clear();
@@ -313,9 +314,9 @@ impl<D: Disk> CheckpointFiles<D> {
         store::key_range(&buffer)
     }
 
-    fn write_manifest(&mut self, manifest: &Manifest) -> io::Result<()> {
+    fn write_manifest(&mut self, manifest: &Manifest, purpose: Purpose) -> io::Result<()> {
         let [name, ..] = UNFINISHED;
-        let mut writer = CheckedWriter::new(self.disk.create(name)?);
+        let mut writer = self.create(name, purpose)?;
         writer.write(&manifest.encode_to_vec())?;
         writer.finish()?;
         // The names of data files first: a manifest whose files are missing is of no use.
@@ -323,7 +324,8 @@ impl<D: Disk> CheckpointFiles<D> {
         if self.kept.iter().any(|kept| kept.index == manifest.index) {
             self.rewritten.push(manifest.clone());
         }
-        self.disk.rename(name, &manifest::name(manifest::position(manifest).index))?;
+        let final_name = manifest::name(manifest::position(manifest).index);
+        self.change_name(purpose, || self.disk.rename(name, &final_name))?;
         self.disk.sync_directory()
     }
 
@@ -442,7 +444,7 @@ mod tests {
         files.set_useless_aside().unwrap();
         assert_eq!(disk.names().unwrap(), ["0000000000000005.checkpoint.damaged", &data_name(7)]);
         let manifest = Manifest { index: 3, ..Manifest::default() };
-        files.write_manifest(&manifest).unwrap();
+        files.write_manifest(&manifest, Purpose::Ordinary).unwrap();
         files.keep(manifest, &mut |_| Ok(false)).unwrap();
         assert_eq!(disk.names().unwrap(), [manifest::name(Index(3))]);
     }
@@ -453,7 +455,7 @@ mod tests {
         let (mut files, ..) =
             CheckpointFiles::open(MemoryDisk::default(), 0, 1, &mut |_, _| {}).unwrap();
         let manifest = Manifest { index: 5, ..Manifest::default() };
-        files.write_manifest(&manifest).unwrap();
+        files.write_manifest(&manifest, Purpose::Ordinary).unwrap();
         files.keep(manifest, &mut |_| Ok(false)).unwrap();
         let checkpoint = Index(9);
         let kept = &*manifest::name(Index(5));
@@ -476,7 +478,7 @@ mod tests {
             [(5, &[5]), (9, &[5, 9]), (7, &[7, 9]), (9, &[7, 9]), (6, &[7, 9])];
         for (index, expected) in steps {
             let manifest = Manifest { index, ..Manifest::default() };
-            files.write_manifest(&manifest).unwrap();
+            files.write_manifest(&manifest, Purpose::Ordinary).unwrap();
             files.keep(manifest, &mut |_| Ok(false)).unwrap();
             let kept: Vec<u64> = files.kept.iter().map(|kept| kept.index).collect();
             assert_eq!(kept, expected, "after {index}");

@@ -90,7 +90,7 @@ fn salvage_restores_values_that_a_manifest_lists_as_lost() {
     let mut manifest = files.kept[0].clone();
     let store = manifest.store.as_mut().unwrap();
     (store.lost, store.values) = (vec![manifest::remainder(store).end() - 1], vec![0; 2000].into());
-    files.write_manifest(&manifest).unwrap();
+    files.write_manifest(&manifest, super::Purpose::Ordinary).unwrap();
     assert_eq!(unreadable_keys(&own), [3, 50, KEYS]);
     recover(&own, &directory(OLD, CUTS[1], &[50]));
     assert_eq!(unreadable_keys(&own), [50]);
@@ -114,7 +114,7 @@ fn values_are_verified_in_the_older_checkpoint_if_a_start_falls_back_to_it() {
     let mut newer = files.kept[0].clone();
     newer.index += 1;
     newer.files[0].digest += 1;
-    files.write_manifest(&newer).unwrap();
+    files.write_manifest(&newer, super::Purpose::Ordinary).unwrap();
     let corrupt = inspect::corrupt_values_of(&own, 0, &mut |_, _| {}).unwrap();
     assert_eq!(Vec::from_iter(corrupt.iter().flat_map(|it| &it.versions).map(|it| &it.0)), ["3"]);
 }

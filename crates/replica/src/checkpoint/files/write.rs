@@ -11,12 +11,11 @@ use crate::checkpoint::files::{CheckpointFiles, damaged, manifest};
 use crate::checkpoint::work::{CheckpointEvent, Pace, Written};
 use crate::state::feature_level::FeatureLevel;
 use crate::state::frozen::FrozenState;
-use prost::Message as _;
 use raft::Position;
 use std::collections::BTreeSet;
 use std::io;
 use store::{Checkpoint, CheckpointBlock, Compression, SWEEP_BYTES};
-use wal::{Disk, is_damage};
+use wal::{CheckedWriter, Disk, DrawingFile, is_damage};
 use wire::checkpoint::{DataFile, Manifest};
 
 /// The rest of a sparse file gets a file of its own, unless it is less than this part of a full one.
@@ -31,8 +30,6 @@ const WORTHWHILE_PART: u64 = 16;
 /// A repair verifies the values in this many of the newest files, because it removes their other
 /// copies: the older checkpoint and the log.
 const VERIFIED_FILES: usize = 48;
-/// Disk space that a small file takes beyond its content, at most.
-const FILE_OVERHEAD_BYTES: u64 = 32 << 10;
 
 /// Blocks that are looked at in one step: the clock costs as much as a block.
 const BLOCKS_PER_STEP: usize = 64;
@@ -123,8 +120,7 @@ impl<D: Disk> CheckpointFiles<D> {
             }
             checked => checked?,
         }
-        self.draw_on_reserve(manifest.encoded_len() as u64, purpose);
-        self.write_manifest(&manifest)?;
+        self.write_manifest(&manifest, purpose)?;
         self.moved.extend(moves.commit());
         let sealed_value_bytes = store.sealed_value_bytes();
         // Or its view would keep the files that were just replaced.
@@ -223,13 +219,26 @@ impl<D: Disk> CheckpointFiles<D> {
         Ok(())
     }
 
-    /// Takes from the reserve what the free space lacks for a write of these bytes. Anything freed
-    /// earlier could go to another program, or back to the reserve.
-    pub(super) fn draw_on_reserve(&self, bytes: u64, purpose: Purpose) {
-        if purpose != Purpose::Ordinary {
-            // The surplus is for checksums, padding and the file system's own records.
-            let needed = bytes + bytes / 8 + FILE_OVERHEAD_BYTES;
-            wal::draw_on_reserve(&self.disk, needed.saturating_sub(self.disk.free_bytes()));
+    /// Begins a file of a checkpoint. All but an ordinary one may use the reserve.
+    pub(super) fn create(
+        &self,
+        name: &str,
+        purpose: Purpose,
+    ) -> io::Result<CheckedWriter<DrawingFile<D>>> {
+        let file = self.change_name(purpose, || self.disk.create(name))?;
+        let reserve_of = (purpose != Purpose::Ordinary).then(|| self.disk.clone());
+        Ok(CheckedWriter::new(DrawingFile { file, reserve_of }))
+    }
+
+    /// Creates or renames a file of a checkpoint, for which the directory may have to grow.
+    pub(super) fn change_name<T>(
+        &self,
+        purpose: Purpose,
+        change: impl Fn() -> io::Result<T>,
+    ) -> io::Result<T> {
+        match purpose {
+            Purpose::Ordinary => change(),
+            Purpose::Reclaim | Purpose::Repair => wal::with_reserve(&self.disk, 0, change),
         }
     }
 
