@@ -193,6 +193,13 @@ impl FileDisk {
         Ok(self.path())
     }
 
+    /// Returns whether `LOCK` and all copies of META are gone, which no fault of one file causes.
+    pub fn is_wiped(&self) -> bool {
+        let has_any =
+            |names: &[String]| crate::meta::exists(names) || names.iter().any(|it| it == LOCK_NAME);
+        self.names().is_ok_and(|names| !has_any(&names))
+    }
+
     /// Returns the size of the directory's file system in bytes; 0 if that is unknown.
     pub fn volume_bytes(&self) -> u64 {
         let found = rustix::fs::fstatvfs(&self.directory.handle);

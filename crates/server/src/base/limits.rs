@@ -105,6 +105,9 @@ pub fn log_bytes_of_test() -> Option<usize> {
     let mebibytes = std::env::var("RAFT_KV_LOG_MIB").ok().filter(|_| cfg!(debug_assertions))?;
     Some(usize::from(mebibytes.parse::<NonZeroU8>().ok()?.get()) << 20)
 }
+/// The longest wait at a clean stop for the check of the files. It outlasts the 5 s after which a
+/// file counts as hanging.
+pub const STOP_CHECK_TIMEOUT: Duration = Duration::from_secs(7);
 /// The longest wait at a clean stop for missing files to be rewritten. systemd kills a service after 90 s.
 pub const STOP_REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
 /// Work at a checkpoint between two rests: a request that needs the same processor or disk waits for no more.

@@ -1,7 +1,9 @@
 //! The check of the data directory before a clean stop. The data is still in memory then, so files
 //! that were deleted, truncated or replaced can be rewritten.
 
-use crate::base::limits::{DRAIN_TIMEOUT, PROGRESS_INTERVAL, STOP_REPAIR_TIMEOUT};
+use crate::base::limits::{
+    DRAIN_TIMEOUT, PROGRESS_INTERVAL, STOP_CHECK_TIMEOUT, STOP_REPAIR_TIMEOUT,
+};
 use crate::node::threads::inbox::NodeInbox;
 use replica::{FileCheck, Input, NodeEvent};
 use std::sync::mpsc::{Receiver, sync_channel};
@@ -13,18 +15,34 @@ use wal::FileDisk;
 /// The time between two checks while a repair runs.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Checks the files, and has the node thread repair them if necessary.
+/// The result of one check.
+enum Found {
+    Intact,
+    /// `LOCK` and all copies of META are gone, as after `rm -r member/*`.
+    Wiped,
+    Error(io::Error),
+}
+
+/// Checks the files, and has the node thread repair them if necessary. Files that an operator has
+/// wiped stay wiped.
 ///
 /// # Errors
 /// The corruption that remains after [`STOP_REPAIR_TIMEOUT`], as one line.
 pub fn check_and_repair(check: FileCheck<FileDisk>, inbox: &NodeInbox) -> Result<(), String> {
     let results = check_repeatedly(check);
-    let first = results.recv_timeout(DRAIN_TIMEOUT);
-    let mut damage = match first.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
-        Ok(()) => return Ok(()),
-        Err(error) if wal::is_damage(&error) => error.to_string(),
-        Err(error) => {
+    let mut damage = match results.recv_timeout(STOP_CHECK_TIMEOUT) {
+        Ok(Found::Intact) => return Ok(()),
+        Ok(Found::Wiped) => {
+            warn!("the data directory was wiped, so its files are not rewritten before stopping");
+            return Ok(());
+        }
+        Ok(Found::Error(error)) if wal::is_damage(&error) => error.to_string(),
+        Ok(Found::Error(error)) => {
             warn!(%error, "cannot check the data directory before stopping; run `raft-kv doctor`");
+            return Ok(());
+        }
+        Err(_) => {
+            info!("stopping before the check of the data directory is complete; the disk is slow");
             return Ok(());
         }
     };
@@ -38,8 +56,8 @@ pub fn check_and_repair(check: FileCheck<FileDisk>, inbox: &NodeInbox) -> Result
             let _ = inbox.send(NodeEvent::Inputs(vec![Input::Damaged(damage.clone())]).into());
         }
         match results.recv_timeout(DRAIN_TIMEOUT) {
-            Ok(Ok(())) => return Ok(()),
-            Ok(Err(error)) => damage = error.to_string(),
+            Ok(Found::Intact | Found::Wiped) => return Ok(()),
+            Ok(Found::Error(error)) => damage = error.to_string(),
             Err(_) => {}
         }
     }
@@ -47,16 +65,21 @@ pub fn check_and_repair(check: FileCheck<FileDisk>, inbox: &NodeInbox) -> Result
 }
 
 /// Runs the check until the receiver is dropped, on a thread of its own because the disk may hang.
-fn check_repeatedly(check: FileCheck<FileDisk>) -> Receiver<io::Result<()>> {
+fn check_repeatedly(check: FileCheck<FileDisk>) -> Receiver<Found> {
     let (sender, results) = sync_channel(1);
     let on_failure = sender.clone();
     let spawned = tasks::spawn_thread("check", move || {
-        while sender.send(check.run()).is_ok() {
+        let run = || match check.run() {
+            Ok(()) => Found::Intact,
+            Err(_) if check.disk().is_wiped() => Found::Wiped,
+            Err(error) => Found::Error(error),
+        };
+        while sender.send(run()).is_ok() {
             thread::sleep(POLL_INTERVAL);
         }
     });
     if let Err(error) = spawned {
-        let _ = on_failure.send(Err(error));
+        let _ = on_failure.send(Found::Error(error));
     }
     results
 }

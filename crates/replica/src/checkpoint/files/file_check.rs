@@ -16,8 +16,8 @@ use std::io;
 use wal::{ContentId, Disk, Reader, read_checked_file, read_content_id};
 use wire::checkpoint::{DataFile, Manifest};
 
-/// About this many files with separate values are opened before each checkpoint, in turns. Of the
-/// others, which may be ten thousand, only the names are checked.
+/// About this many files with separate values are opened by each check, in turns. Of the others,
+/// which may be ten thousand, only the names are checked.
 const OPENED_VALUE_FILES: usize = 256;
 
 /// Checks a member's files beside the threads that use them.
@@ -31,6 +31,11 @@ impl<D: Disk> FileCheck<D> {
     /// Creates the check of this log and of the checkpoints beside it.
     pub(crate) fn new(log: Reader<D>, disk: D) -> FileCheck<D> {
         FileCheck { log, disk }
+    }
+
+    /// Returns the directory of the files.
+    pub fn disk(&self) -> &D {
+        &self.disk
     }
 
     /// Checks the log and the newest checkpoint.
@@ -71,16 +76,7 @@ impl<D: Disk> CheckpointFiles<D> {
     ) -> io::Result<()> {
         let previous = self.kept.last().filter(|_| !repairs);
         let files = previous.into_iter().chain([next]).flat_map(|manifest| &manifest.files);
-        let turns = (1 + next.files.len() / OPENED_VALUE_FILES) as u64;
-        let has_turn = |file: &DataFile| file.digest.wrapping_add(next.index).is_multiple_of(turns);
-        let names: BTreeSet<String> = self.disk.names()?.into_iter().collect();
-        let files = files.filter(|it| {
-            it.blocks_len == 0 || has_turn(it) || !names.contains(&data_name(it.digest))
-        });
-        for id in files.map(content_id).collect::<BTreeSet<_>>() {
-            check_data_file(&self.disk, id)?;
-            pace(0)?;
-        }
+        check_data_files(&self.disk, files, next, pace)?;
         if let Some(previous) = previous {
             let name = manifest::name(Index(previous.index));
             let found = read_manifest(&self.disk, &name)?;
@@ -97,13 +93,37 @@ fn check_newest<D: Disk>(disk: &D) -> io::Result<()> {
     let newest =
         || Ok::<_, io::Error>(disk.names()?.into_iter().filter(|it| manifest::is_name(it)).max());
     while let Some(name) = newest()? {
-        let checked = read_manifest(disk, &name).and_then(|manifest| {
-            manifest.files.iter().try_for_each(|file| check_data_file(disk, content_id(file)))
-        });
+        let checked = read_manifest(disk, &name)
+            .and_then(|it| check_data_files(disk, it.files.iter(), &it, &mut |_| Ok(false)));
         // A later checkpoint may have replaced it meanwhile.
         if newest()? == Some(name) {
             return checked;
         }
+    }
+    Ok(())
+}
+
+/// Checks that all `files` exist, and then opens those that have their turn at the `newest` checkpoint.
+fn check_data_files<'a, D: Disk>(
+    disk: &D,
+    files: impl Iterator<Item = &'a DataFile>,
+    newest: &Manifest,
+    pace: Pace<'_>,
+) -> io::Result<()> {
+    let turns = (1 + newest.files.len() / OPENED_VALUE_FILES) as u64;
+    let has_turn = |file: &DataFile| file.digest.wrapping_add(newest.index).is_multiple_of(turns);
+    let names: BTreeSet<String> = disk.names()?.into_iter().collect();
+    // Unlisted files come first, because a stop does not wait long for the check.
+    let mut opened = BTreeSet::new();
+    for file in files {
+        let is_listed = names.contains(&data_name(file.digest));
+        if !is_listed || file.blocks_len == 0 || has_turn(file) {
+            opened.insert((is_listed, content_id(file)));
+        }
+    }
+    for (_, id) in opened {
+        check_data_file(disk, id)?;
+        pace(0)?;
     }
     Ok(())
 }
