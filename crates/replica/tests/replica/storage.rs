@@ -160,7 +160,8 @@ fn a_log_begins_anew_in_the_order_of_the_writes() {
     let restart_after = Some(base.position);
     // Before, with the entries that follow, and behind.
     [1, 2].into_iter().for_each(|ticket| writer.push(persist(ticket)));
-    writer.push(Persist { restart_after, ..persist(8) });
+    let hard_state = Some(raft::HardState { term: Term(1), vote: None });
+    writer.push(Persist { restart_after, hard_state, ..persist(8) });
     writer.push(persist(9));
     assert!(writer.begin());
     assert_eq!(writer.finish().unwrap().unwrap().ticket, Ticket(9));
@@ -175,7 +176,7 @@ fn a_log_begins_anew_in_the_order_of_the_writes() {
     assert!(fetch(10).is_err());
     drop((writer, reader));
     let found = start_from(&disk, &base).unwrap();
-    assert_eq!(found, "7@1 to 9@1, 7 applied, term 0, None");
+    assert_eq!(found, "7@1 to 9@1, 7 applied, term 1, None");
 }
 
 /// A write of one entry, with the index of its ticket.

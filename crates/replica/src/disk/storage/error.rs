@@ -34,6 +34,9 @@ pub enum StorageError {
     },
     /// There is a checkpoint of the state after this entry, and no log.
     LogMissing(Position),
+    /// The log begins after an entry of a term that it has not reached. Release 0.3.0 and earlier
+    /// ones leave that if a restore is interrupted.
+    PartlyRestored,
     /// The log ends before a checkpoint that was made of it: the disk has lost what it had said to be synced.
     EntriesLost {
         /// The last entry of the log.
@@ -76,6 +79,7 @@ impl From<WalError> for StorageError {
 }
 
 impl fmt::Display for StorageError {
+    // Long because it is the table of messages.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             StorageError::Wal(error) => error.fmt(f),
@@ -108,6 +112,10 @@ impl fmt::Display for StorageError {
                 f,
                 "the data directory has a checkpoint at entry {at} and no log: put the log files \
                  back (META.*, *.wal), or start with an empty --data-dir and --join"
+            ),
+            StorageError::PartlyRestored => f.write_str(
+                "the restore that wrote this directory was interrupted: empty the directory, and \
+                 restore again",
             ),
             StorageError::EntriesLost { last, checkpoint } => write!(
                 f,

@@ -347,6 +347,9 @@ fn restored_log(found: Recovered, checkpoint: LogBase) -> Result<raft::Restored,
         return Err(StorageError::NoCheckpoint { after: base, why: String::new() });
     }
     let wal::HardState { term, vote } = found.hard_state;
+    if term < found.base.term {
+        return Err(StorageError::PartlyRestored);
+    }
     let (mut marks, mut admissions, mut memberships) = (Vec::new(), Vec::new(), Vec::new());
     for entry in found.whole_entries {
         let (at, payload) = (Index(entry.id.index), &entry.payload);
@@ -382,4 +385,22 @@ fn restored_log(found: Recovered, checkpoint: LogBase) -> Result<raft::Restored,
 
 fn incarnation(named: wal::Incarnation) -> Incarnation {
     Incarnation { start: named.start, id: named.id }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use wal::MemoryDisk;
+
+    #[test]
+    fn log_that_a_restore_left_without_its_term_is_refused() {
+        let (disk, identity) = (MemoryDisk::default(), Identity { cluster: 1, member: 2 });
+        let base = LogBase { position: Position::new(Term(1), Index(1)), ..LogBase::default() };
+        Wal::create_after(entry_id(base.position), disk.clone(), identity, Options::default())
+            .unwrap();
+        let (_, found) = Wal::open(disk.clone(), Options::default()).unwrap();
+        assert!(matches!(check_log(found, base.clone()), Err(StorageError::PartlyRestored)));
+        let opened = Storage::open_log((base, false), disk, identity, Options::default(), 1);
+        assert!(matches!(opened, Err(StorageError::PartlyRestored)));
+    }
 }
