@@ -12,7 +12,6 @@ use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _};
 use prost::Message as _;
 use raft::{Entry, EntryKind, Index, Mark, Position, Term};
 use replica::CheckpointManifest;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -343,10 +342,7 @@ impl History {
     pub(crate) async fn create_directory(&self) -> io::Result<()> {
         let Some(path) = self.directory() else { return Ok(()) };
         let place = format!("cannot create {}", path.display());
-        let create = move || match fs::DirBuilder::new().mode(0o700).create(&path) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
-            _ => fs::File::open(path.join("..")).and_then(|root| root.sync_all()),
-        };
+        let create = move || whole_files::create_directory(&path, 0o700);
         on_mount(create).await.map_err(|error| at(&place, &error))
     }
 

@@ -25,7 +25,6 @@ use crate::progress::Progress;
 use crate::retry::RETRY_TIMEOUT;
 use crate::session::Session;
 use crate::signals::Signals;
-use crate::snapshot::PartFile;
 use crate::stdio::print_error;
 
 /// The output is written in pieces of about this size.
@@ -76,15 +75,15 @@ impl Export {
         let failed =
             |error: io::Error| Failure::error(format!("cannot write {}: {error}", path.display()));
         let mut signals = Signals::catch()?;
-        let part = PartFile::create(path).map_err(failed)?;
-        let output = |text: &str| part.file().write_all(text.as_bytes()).map_err(failed);
+        let part = whole_files::Part::file(path).map_err(failed)?;
+        let output = |text: &str| part.as_file().write_all(text.as_bytes()).map_err(failed);
         let report = tokio::select! {
             report = self.write(session, output) => report?,
             _ = signals.next() => {
                 return Err(Failure::interrupted("interrupted; nothing was saved"));
             }
         };
-        part.file().sync_all().and_then(|()| part.rename(path)).map_err(failed)?;
+        part.publish().map_err(failed)?;
         Ok(report)
     }
 

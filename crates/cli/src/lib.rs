@@ -98,7 +98,7 @@ pub use progress::Progress;
 use session::Session;
 pub use sharing::quota;
 pub use signals::exit_signals;
-pub use snapshot::{PartFile, save_snapshot};
+pub use snapshot::save_snapshot;
 pub use spelling::{full_command_name, normalize};
 pub use status::status;
 pub use stdio::{print, print_error};

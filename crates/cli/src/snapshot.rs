@@ -1,10 +1,9 @@
 //! The command `snapshot save`.
 
 use crate::stdio::print_error;
-use std::fs::{self, File, Permissions, TryLockError};
+use std::fs::File;
 use std::io::{self, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use bytes::Bytes;
 use raft_kv_client::{Client, Error};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
+use whole_files::Part;
 
 use crate::arguments::Global;
 use crate::failure::Failure;
@@ -28,15 +28,6 @@ const QUEUED_BLOBS_MAX: usize = 256;
 const LISTS_TIMEOUT: Duration = Duration::from_secs(2);
 /// A database is a multiple of this length, in bytes.
 const SECTOR_BYTES: u64 = 512;
-/// A snapshot holds all values and password hashes.
-const PRIVATE: u32 = 0o600;
-
-/// `FILE.part`, which is locked by this process, and is removed unless it was renamed.
-pub struct PartFile {
-    file: File,
-    path: PathBuf,
-    is_renamed: bool,
-}
 
 /// Saves a snapshot of the only endpoint, and returns the exit code that etcdctl would have.
 pub fn save_snapshot(path: &Path, global: &Global) -> ExitCode {
@@ -65,16 +56,16 @@ async fn save(session: &Session, path: &Path, timeout: Option<Duration>) -> Resu
     let failed = |error: io::Error| {
         Failure::interrupted(format!("cannot save the snapshot at {}: {error}", path.display()))
     };
-    let part = PartFile::create(path).map_err(failed)?;
+    let part = Part::file(path).map_err(failed)?;
     let (file, (sender, blobs)) =
-        (part.file.try_clone().map_err(failed)?, channel(QUEUED_BLOBS_MAX));
+        (part.as_file().try_clone().map_err(failed)?, channel(QUEUED_BLOBS_MAX));
     // Hashing and writing take as long as receiving, so they get a thread of their own.
     let writer = tokio::task::spawn_blocking(move || write_and_verify(file, blobs));
     let version = download(&client, sender).await.map_err(|error| {
         Failure::interrupted(format!("cannot get a snapshot of {}: {error}", session.endpoints[0]))
     })?;
     writer.await.map_err(io::Error::other).flatten().map_err(failed)?;
-    part.rename(path).map_err(failed)?;
+    part.publish().map_err(failed)?;
     warn_of_team_limits(&client).await;
     session.print(format!("Snapshot saved at {}\n", path.display()))?;
     if version.is_empty() { Ok(()) } else { session.print(format!("Server version {version}\n")) }
@@ -120,62 +111,6 @@ fn write_and_verify(mut file: File, mut blobs: Receiver<Bytes>) -> io::Result<()
         return Err(io::Error::other("the received data does not match its SHA-256; retry"));
     }
     file.sync_all()
-}
-
-impl PartFile {
-    /// Creates the empty file for its owner alone.
-    ///
-    /// # Errors
-    /// When the path is not that of a file, or another process writes it.
-    pub fn create(target: &Path) -> io::Result<PartFile> {
-        let mut path = target.to_owned();
-        path.as_mut_os_string().push(".part");
-        // The rename would replace a device, and a link could redirect the secrets.
-        let is_other = |found: io::Result<fs::Metadata>| found.is_ok_and(|it| !it.is_file());
-        let is_unnamed = target.as_os_str().as_encoded_bytes().ends_with(b"/");
-        if is_unnamed || is_other(fs::metadata(target)) || is_other(fs::symlink_metadata(&path)) {
-            return Err(io::Error::other(
-                "the path or its .part is not a file; choose another name",
-            ));
-        }
-        let file =
-            File::options().write(true).create(true).truncate(false).mode(PRIVATE).open(&path)?;
-        if let Err(TryLockError::WouldBlock) = file.try_lock() {
-            return Err(io::Error::other("another save is writing it; choose another name"));
-        }
-        let part = PartFile { file, path, is_renamed: false };
-        // A killed save, or another program, may have left the file.
-        if part.file.metadata()?.permissions().mode() & 0o777 != PRIVATE {
-            // Some file systems have no modes.
-            let _ = part.file.set_permissions(Permissions::from_mode(PRIVATE));
-        }
-        part.file.set_len(0)?;
-        Ok(part)
-    }
-
-    /// Returns the open file.
-    pub fn file(&self) -> &File {
-        &self.file
-    }
-
-    /// Replaces the target by the file, which must be synced.
-    ///
-    /// # Errors
-    /// Those of the file system.
-    pub fn rename(mut self, target: &Path) -> io::Result<()> {
-        fs::rename(&self.path, target)?;
-        self.is_renamed = true;
-        let parent = target.parent().filter(|parent| !parent.as_os_str().is_empty());
-        File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
-    }
-}
-
-impl Drop for PartFile {
-    fn drop(&mut self) {
-        if !self.is_renamed {
-            let _ = fs::remove_file(&self.path);
-        }
-    }
 }
 
 #[cfg(test)]

@@ -32,7 +32,11 @@ pub fn run(options: &Options) -> ExitCode {
         Err(error) => return fail(format_args!("{dir}: {error}")),
     };
     if wal::Wal::exists(&disk).is_ok_and(|exists| !exists) {
-        return fail(format_args!("{dir}: the directory holds no Raft-KV log; check the path"));
+        let advice = match located.unfinished_restore() {
+            Some(_) => "a restore into it is running or was interrupted; complete or repeat that",
+            None => "check the path",
+        };
+        return fail(format_args!("{dir}: the directory holds no Raft-KV log; {advice}"));
     }
     let before = DirectoryState::of(&located.files);
     let found = diagnose(&disk).map(|diagnosis| with_values(&disk, examine(&located, diagnosis)));

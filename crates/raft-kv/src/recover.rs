@@ -180,7 +180,7 @@ fn force(
     let on_loss = accepts_loss.then_some(&on_loss as _);
     let forced =
         server::force_new_cluster(&best.locked, Some(&others), report, &mut cluster, on_loss);
-    crate::restore::give_to_owner(best.path);
+    crate::restore::give_to_owner(best.locked.disk().path(), best.path);
     forced
 }
 

@@ -2,12 +2,11 @@
 
 use cli::Progress;
 use replica::{Dataset, FeatureLevel, Member};
-use rustix::fs::{AtFlags, Mode, OFlags, chownat};
-use rustix::process::{Gid, Uid, geteuid};
-use server::{DataDir, RestoreTarget, ServerName};
-use std::fs::File;
+use rustix::process::geteuid;
+use server::{RestoreTarget, ServerName};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use store::Revision;
@@ -110,7 +109,7 @@ impl Target {
 
 impl CheckedTarget {
     /// Returns the data directory, which may not exist yet.
-    pub fn data_dir(&self) -> &std::path::Path {
+    pub fn data_dir(&self) -> &Path {
         self.member.data_dir()
     }
 
@@ -142,7 +141,6 @@ impl CheckedTarget {
         let (revision, keys) = (dataset.store.revision(), dataset.store.as_view().keys());
         write_directory(&self.member, dataset, &Interrupt::catch()?)?;
         let (path, cluster) = (self.member.data_dir().display(), self.member.cluster());
-        give_to_owner(self.member.data_dir());
         cli::print_error(format_args!(
             "Restored {keys} keys at revision {found} into {path}, as member {} of cluster {}.",
             cluster.own, cluster.id
@@ -204,32 +202,21 @@ fn warn_of_variable(flag: &str, used: Option<&str>) {
     }
 }
 
-/// Gives the files that root has written to the owner and the group of the data directory.
-pub fn give_to_owner(path: &std::path::Path) {
+/// Gives the `files` that root has written to the owner and the group of their data directory, durably.
+pub fn give_to_owner(files: &Path, data_dir: &Path) {
+    let given =
+        data_dir.metadata().and_then(|owner| match geteuid().is_root() && owner.uid() != 0 {
+            true => whole_files::give(files, owner.uid(), owner.gid()),
+            false => Ok(()),
+        });
     // Only a warning, because the data is complete, and root may lack this right in a container.
-    if let Err(error) = DataDir::locate(path).and_then(|dir| inherit_owner(&dir)) {
+    if let Err(error) = given {
         cli::print_error(format_args!(
             "Warning: cannot give the files to the owner of {}: {error}. Run `chown -R` unless the \
              member runs as root.",
-            path.display()
+            data_dir.display()
         ));
     }
-}
-
-fn inherit_owner(dir: &DataDir) -> io::Result<()> {
-    let owner = dir.root.metadata()?;
-    if !geteuid().is_root() || owner.uid() == 0 {
-        return Ok(());
-    }
-    let (user, group) = (Some(Uid::from_raw(owner.uid())), Some(Gid::from_raw(owner.gid())));
-    // No symbolic link is followed, because the owner could point one at another user's files.
-    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let folder = File::from(rustix::fs::open(&dir.files, flags, Mode::empty())?);
-    for entry in dir.files.read_dir()? {
-        chownat(&folder, entry?.file_name(), user, group, AtFlags::SYMLINK_NOFOLLOW)?;
-    }
-    rustix::fs::fchown(&folder, user, group)?;
-    folder.sync_all()
 }
 
 /// Prints the facts by which a user can tell whether a state is the right one.
@@ -275,7 +262,7 @@ impl Interrupt {
     }
 }
 
-/// Writes a member's data directory with a progress bar.
+/// Writes a member's data directory with a progress bar, for the directory's owner.
 ///
 /// # Errors
 /// The disk's, or an interruption. Nothing is left behind.
@@ -285,11 +272,12 @@ pub fn write_directory(
     interrupt: &Interrupt,
 ) -> Result<(), String> {
     let (mut progress, mut done, total) = (Progress::new("writing"), 0, dataset.store.size());
-    member.write(dataset, &mut |bytes| {
+    let pace = &mut |bytes| {
         done += bytes as u64;
         progress.set(done, total);
         interrupt.check().map(|()| true)
-    })
+    };
+    member.write(dataset, pace, &|files| give_to_owner(files, member.data_dir()))
 }
 
 #[cfg(all(test, target_os = "linux"))]

@@ -2,12 +2,13 @@
 
 use super::source::StateFlags;
 use crate::restore::{Interrupt, report_state};
-use cli::{PartFile, Progress};
+use cli::Progress;
 use replica::Dataset;
 use snapshot::Encoder;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
+use whole_files::Part;
 
 const CHUNK_BYTES: usize = 1 << 20;
 
@@ -23,12 +24,12 @@ pub struct Options {
 pub(super) async fn run(Options { file: path, state }: &Options) -> Result<(), String> {
     let failed = |error| format!("cannot save the snapshot at {}: {error}", path.display());
     // A wrong path is reported before the long part, during which a signal leaves nothing behind.
-    PartFile::create(path).map_err(failed)?;
+    Part::file(path).map_err(failed)?;
     let loaded = state.load(&state.archive.open()?.with_scratch(path)).await?;
     report_state(&loaded.dataset, &cli::local_time(loaded.second));
-    let (interrupt, part) = (Interrupt::catch()?, PartFile::create(path).map_err(failed)?);
-    write(&loaded.dataset, part.file(), &interrupt)
-        .and_then(|()| part.rename(path))
+    let (interrupt, part) = (Interrupt::catch()?, Part::file(path).map_err(failed)?);
+    write(&loaded.dataset, part.as_file(), &interrupt)
+        .and_then(|()| part.publish())
         .map_err(failed)?;
     super::print(format!("Snapshot saved at {}\n", path.display()))
 }
@@ -45,6 +46,5 @@ fn write(dataset: &Dataset, mut file: &File, interrupt: &Interrupt) -> io::Resul
         done += chunk.len() as u64;
         progress.set(done, total);
     }
-    file.write_all(&encoder.finish())?;
-    file.sync_all()
+    file.write_all(&encoder.finish())
 }

@@ -1,10 +1,9 @@
 //! The command `backup keygen`.
 
 use archive::Keys;
-use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
+use whole_files::Part;
 
 pub(super) fn run(path: &Path) -> Result<(), String> {
     let (id, text) = Keys::generate()?;
@@ -23,10 +22,12 @@ pub(super) fn run(path: &Path) -> Result<(), String> {
 
 /// Writes a file for its owner alone, durably.
 fn write_new(path: &Path, text: &str) -> io::Result<()> {
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    file.write_all(text.as_bytes())
-        .and_then(|()| file.sync_all())
-        .and_then(|()| File::open(parent.unwrap_or(Path::new(".")))?.sync_all())
-        .inspect_err(|_| _ = fs::remove_file(path))
+    let part = Part::file(path);
+    // After the part is locked, so that two commands cannot both pass.
+    if path.symlink_metadata().is_ok() {
+        return Err(io::ErrorKind::AlreadyExists.into());
+    }
+    let part = part?;
+    part.as_file().write_all(text.as_bytes())?;
+    part.publish()
 }

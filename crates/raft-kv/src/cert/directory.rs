@@ -5,6 +5,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use whole_files::Part;
+
 use super::authority::{Authority, Pair};
 use super::subject::{MEMBER_CN, Subject};
 
@@ -32,7 +34,7 @@ impl Directory {
     }
 
     /// Creates a certificate for each subject, and a CA unless there is one. Returns the new files.
-    /// After an error, none of them exists.
+    /// After an error or a crash, all of them exist or none.
     pub fn issue(&self, subjects: &[Subject], days: u16) -> Result<Vec<PathBuf>, String> {
         let stems: Vec<String> = subjects.iter().map(Subject::file_stem).collect();
         for (n, stem) in stems.iter().enumerate() {
@@ -54,12 +56,7 @@ impl Directory {
         for (stem, subject) in stems.into_iter().zip(subjects) {
             pairs.push((stem, authority.issue(subject, days)?));
         }
-        let mut created = Vec::new();
-        self.write(&pairs, &mut created).map_err(|error| {
-            created.iter().for_each(|path| drop(fs::remove_file(path)));
-            format!("cannot write to {}: {error}", self.0.display())
-        })?;
-        Ok(created)
+        self.write(&pairs).map_err(|error| format!("cannot write to {}: {error}", self.0.display()))
     }
 
     /// Returns the flags with which a member requires mutual TLS of clients and peers.
@@ -93,7 +90,7 @@ impl Directory {
     }
 
     fn existing_file(&self, stem: &str) -> Option<PathBuf> {
-        self.paths(stem).into_iter().find(|path| path.symlink_metadata().is_ok())
+        self.paths(stem).into_iter().find(|path| path.exists())
     }
 
     fn read_ca(&self) -> Result<Pair, String> {
@@ -109,21 +106,26 @@ impl Directory {
         Ok(Pair { certificate: certificate?, key: key? })
     }
 
-    /// Writes new files, and adds each one to `created` as soon as it exists.
-    fn write(&self, pairs: &[(String, Pair)], created: &mut Vec<PathBuf>) -> io::Result<()> {
-        fs::create_dir_all(&self.0)?;
+    /// Writes new files, which all appear at one moment, and returns them.
+    fn write(&self, pairs: &[(String, Pair)]) -> io::Result<Vec<PathBuf>> {
+        whole_files::create_directories(whole_files::parent(&self.0), 0o777)?;
+        let (part, mut created) = (Part::files_in(&self.0, 0o777)?, Vec::new());
         for (stem, pair) in pairs {
-            let [certificate, key] = self.paths(stem);
-            for (path, text, mode) in
-                [(certificate, &pair.certificate, 0o644), (key, &pair.key, 0o600)]
+            for (extension, text, mode) in
+                [("crt", &pair.certificate, 0o644), ("key", &pair.key, 0o600)]
             {
+                let name = format!("{stem}.{extension}");
+                // It may be a broken link, or another command may have written it since the check.
+                if self.0.join(&name).symlink_metadata().is_ok() {
+                    return Err(io::Error::other(format!("{name} exists; move it away first")));
+                }
+                let path = part.contents().join(&name);
                 let mut file =
-                    File::options().write(true).create_new(true).mode(mode).open(&path)?;
-                created.push(path);
+                    File::options().write(true).create_new(true).mode(mode).open(path)?;
                 file.write_all(text.as_bytes())?;
-                file.sync_all()?;
+                created.push(self.0.join(name));
             }
         }
-        File::open(&self.0)?.sync_all()
+        part.publish().map(|()| created)
     }
 }

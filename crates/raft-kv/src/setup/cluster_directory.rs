@@ -1,10 +1,11 @@
 //! The administrator's directory: the CA, the plan, the bundles, and a folder for each client.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use archive::Keys;
 use serde_json::Value;
+use whole_files::Part;
 
 use super::bundle::Bundle;
 use super::files::{self, Files, Readers, cannot_write};
@@ -53,16 +54,13 @@ impl ClusterDirectory {
         if fs::read_dir(&self.dir).is_ok_and(|mut entries| entries.next().is_some()) {
             return Err(format!("{} is not empty; choose another --dir", self.dir.display()));
         }
-        let (ca, parent) = (Authority::generate()?, files::parent(&self.dir));
+        let (ca, failed) = (Authority::generate()?, |error| cannot_write(&self.dir, &error));
         plan.token = server::identity::hex_digest(ca.certificate.as_bytes());
-        let scratch = tempfile::tempdir_in(parent).map_err(|it| cannot_write(&self.dir, &it))?;
-        let new = ClusterDirectory { dir: scratch.path().join("new") };
-        files::write(&new.dir.join("ca.crt"), &ca.certificate, Readers::Owner)?;
-        files::write(&new.dir.join("ca.key"), &ca.key, Readers::Owner)?;
+        let part = Part::directory(&self.dir, 0o700).map_err(failed)?;
+        let new = ClusterDirectory { dir: part.contents() };
+        new.write(vec![("ca.crt".into(), ca.certificate), ("ca.key".into(), ca.key)])?;
         let written = new.write(new.all_files(&plan, Renewal::Never)?)?;
-        fs::rename(&new.dir, &self.dir)
-            .and_then(|()| File::open(parent)?.sync_all())
-            .map_err(|error| cannot_write(&self.dir, &error))?;
+        part.publish().map_err(failed)?;
         Ok(self.report(&written))
     }
 
@@ -72,16 +70,17 @@ impl ClusterDirectory {
     }
 
     /// Writes the files that differ, and returns their paths. All paths are relative.
-    pub fn write(&self, wanted: Files) -> Result<Vec<PathBuf>, String> {
-        let mut written = Vec::new();
-        for (name, text) in wanted {
-            let path = self.dir.join(&name);
-            if !files::has(&path, &text) {
-                files::write(&path, &text, Readers::Owner)?;
-                written.push(name);
-            }
+    pub fn write(&self, mut wanted: Files) -> Result<Vec<PathBuf>, String> {
+        // Also in folders without changes, where an interrupted command may have left links.
+        for (name, _) in &wanted {
+            let path = self.dir.join(name);
+            whole_files::clean(whole_files::parent(&path))
+                .map_err(|it| cannot_write(&path, &it))?;
         }
-        Ok(written)
+        wanted.retain(|(name, text)| !files::has(&self.dir.join(name), text));
+        let written = wanted.iter().map(|(name, _)| name.clone()).collect();
+        wanted.iter_mut().for_each(|(name, _)| *name = self.dir.join(&name));
+        files::write(&wanted, Readers::Owner).map(|()| written)
     }
 
     pub fn report(&self, written: &[PathBuf]) -> String {
@@ -117,7 +116,6 @@ impl ClusterDirectory {
         let variables = settings::of_client(&plan.endpoints(), "client", backup_url)?;
         Ok(vec![
             (folder.join("ca.crt"), self.ca()?),
-            // The key is first, so that an interrupted renewal is still due.
             (folder.join("client.key"), pair.key),
             (folder.join("client.crt"), pair.certificate),
             (folder.join("client.env"), variables),

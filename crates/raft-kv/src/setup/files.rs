@@ -1,9 +1,11 @@
-//! Reads text files, and replaces them atomically with modes that do not depend on the umask.
+//! Reads text files, and replaces those of a folder together, with modes that do not depend on the umask.
 
-use std::fs::{self, File, Permissions};
+use std::fs::{File, Permissions};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, chown, fchown};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
+
+use whole_files::{Part, parent};
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
@@ -19,13 +21,16 @@ pub enum Readers {
 }
 
 impl Readers {
-    /// Returns the mode of a directory, and the group.
-    fn access(self) -> (u32, Option<u32>) {
-        match self {
+    /// Sets the group and the mode of a file or a directory.
+    fn apply(self, file: &File) -> io::Result<()> {
+        let (mode, group) = match self {
             Readers::Owner => (0o700, None),
             Readers::Group(id) => (0o750, Some(id)),
             Readers::All => (0o755, None),
-        }
+        };
+        fchown(file, None, group)?;
+        let mode = if file.metadata()?.is_dir() { mode } else { mode & 0o666 };
+        file.set_permissions(Permissions::from_mode(mode))
     }
 }
 
@@ -49,37 +54,45 @@ pub fn has(path: &Path, text: &str) -> bool {
     read(path).is_ok_and(|present| present == text)
 }
 
-/// Writes a file durably. A missing directory is created for the same readers.
-pub fn write(path: &Path, text: &str, readers: Readers) -> Result<(), String> {
-    let (directory, (mode, group)) = (parent(path), readers.access());
-    let replace = || -> io::Result<()> {
-        create_directory(directory, readers)?;
-        let mut file = tempfile::NamedTempFile::new_in(directory)?;
-        file.write_all(text.as_bytes())?;
-        fchown(file.as_file(), None, group)?;
-        file.as_file().set_permissions(Permissions::from_mode(mode & 0o666))?;
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        File::open(directory)?.sync_all()
-    };
-    replace().map_err(|error| cannot_write(path, &error))
+/// Writes files durably. Those of one directory change at one moment, in the order of each
+/// directory's last file. A missing directory is created for the same readers.
+pub fn write(files: &[(PathBuf, String)], readers: Readers) -> Result<(), String> {
+    for (nth, (path, _)) in files.iter().enumerate() {
+        let directory = parent(path);
+        let is_within = |(path, _): &&(PathBuf, String)| parent(path) == directory;
+        if !files[nth + 1..].iter().any(|file| is_within(&file)) {
+            write_within(directory, files.iter().filter(is_within), readers)
+                .map_err(|error| cannot_write(directory, &error))?;
+        }
+    }
+    Ok(())
 }
 
 /// Creates a directory unless it exists. All users may read the ancestors that it creates.
 pub fn create_directory(path: &Path, readers: Readers) -> io::Result<()> {
-    if path.try_exists()? {
-        return Ok(());
-    }
-    let (mode, group) = readers.access();
-    create_directory(parent(path), Readers::All)?;
-    fs::DirBuilder::new().mode(0o700).create(path)?;
-    chown(path, None, group)?;
-    fs::set_permissions(path, Permissions::from_mode(mode))?;
-    File::open(parent(path))?.sync_all()
+    if path.try_exists()? { Ok(()) } else { write_within(path, [].iter(), readers) }
 }
 
-pub fn parent(path: &Path) -> &Path {
-    path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."))
+fn write_within<'a>(
+    directory: &Path,
+    files: impl Iterator<Item = &'a (PathBuf, String)>,
+    readers: Readers,
+) -> io::Result<()> {
+    let is_new = !directory.try_exists()?;
+    if is_new {
+        create_directory(parent(directory), Readers::All)?;
+    }
+    let part = Part::files_in(directory, 0o700)?;
+    if is_new {
+        readers.apply(part.as_file())?;
+    }
+    for (path, text) in files {
+        let path = part.contents().join(path.file_name().unwrap_or_default());
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+        file.write_all(text.as_bytes())?;
+        readers.apply(&file)?;
+    }
+    part.publish()
 }
 
 pub fn cannot_write(path: &Path, error: &io::Error) -> String {

@@ -1,12 +1,11 @@
 //! The command `setup install`, which makes all checks before it changes the machine.
 
-use std::fs;
 use std::io::{self, Write as _};
 use std::net::{TcpListener, ToSocketAddrs as _};
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use archive::Archive;
+use server::DataDir;
 use tempfile::NamedTempFile;
 
 use super::bundle::Bundle;
@@ -79,10 +78,7 @@ pub fn check_backup(url: &str, must_be_unused: bool) -> Result<(), String> {
     let location = plan::location(url)?;
     let failed = |error: io::Error| format!("cannot write to {location}: {error}");
     if let Some(directory) = location.directory() {
-        match fs::DirBuilder::new().mode(0o700).create(directory) {
-            Err(error) if !directory.is_dir() => return Err(failed(error)),
-            _ => {}
-        }
+        whole_files::create_directory(directory, 0o700).map_err(failed)?;
     }
     crate::backup::block_on(async {
         let archive = Archive::open(&location).map_err(failed)?;
@@ -109,7 +105,7 @@ impl Installation<'_> {
         let is_installed = self.check_identity()?;
         self.check_addresses(!is_installed || options.restore)?;
         self.check_backup_keys()?;
-        let wanted = self.files()?;
+        let mut wanted = self.files()?;
         let drop_in = machine.drop_in(bundle.plan.backup_directory()?.as_deref())?;
         let mut all = wanted.iter().chain(&drop_in);
         let changed = all.find(|(path, text)| path.exists() && !files::has(path, text));
@@ -129,17 +125,14 @@ impl Installation<'_> {
             self.check_archive_is_unused()?;
         }
 
-        // An interrupted first installation may have left the data to root.
+        // The data may have been put there by root.
         if matches!(start, Start::Resume) && !is_installed {
             self.own_data_dir()?;
         }
         let outcome = self.prepare_data(&start)?;
-        for (path, text) in &wanted {
-            files::write(path, text, machine.readers())?;
-        }
-        if let Some((path, text)) = &drop_in {
-            files::write(path, text, Readers::All)?;
-        }
+        wanted.extend(self.request_to_join(&start)?);
+        files::write(&wanted, machine.readers())?;
+        files::write(drop_in.as_slice(), Readers::All)?;
         let (name, folder) = (&bundle.member.name, machine.folder.display());
         let mut report = format!("Installed {name} in {folder}; it {outcome}.\n");
         if (has_new_settings || has_new_key) && machine.is_serving() {
@@ -282,26 +275,39 @@ impl Installation<'_> {
             .to_owned())
     }
 
-    /// Writes the data directory or the request to join. Returns the end of the report's sentence.
+    /// Writes the data directory, if the member begins with data. Returns the end of the report's
+    /// sentence.
     fn prepare_data(&self, start: &Start) -> Result<&'static str, String> {
-        let (outcome, replaces) = match start {
-            Start::Resume => return Ok("keeps its data"),
-            Start::Join(replaces) => ("joins the running cluster", replaces.as_deref()),
+        match start {
+            Start::Resume => Ok("keeps its data"),
+            Start::Join(_) => {
+                let dir = DataDir::new(&self.machine.data_dir);
+                // A start would refuse the files of an interrupted --new or --restore.
+                whole_files::clean(&dir.files).map_err(|it| cannot_write(&dir.root, &it))?;
+                Ok("joins the running cluster")
+            }
             Start::Found(target) => {
                 self.own_data_dir()?;
                 write_directory(target, first_state(), &Interrupt::catch()?)?;
-                self.own_data_dir()?;
-                ("founds an empty cluster with authentication enabled", None)
+                Ok("founds an empty cluster with authentication enabled")
             }
             Start::Restore => {
                 self.restore()?;
-                ("has the restored data, so install the other members without --restore", None)
+                Ok("has the restored data, so install the other members without --restore")
             }
+        }
+    }
+
+    /// Returns `join.env`, unless the present one stays. It is a file of its own, because it depends
+    /// on the cluster's state and not on the bundle.
+    fn request_to_join(&self, start: &Start) -> Result<Option<(PathBuf, String)>, String> {
+        let path = self.machine.folder.join("join.env");
+        let replaces = match start {
+            Start::Resume if path.exists() => return Ok(None),
+            Start::Join(Some(id)) => id.as_str(),
+            _ => "",
         };
-        // A file of its own, because this depends on the cluster's state and not on the bundle.
-        let text = settings::assignments("", &[("ETCD_REPLACE", replaces.unwrap_or_default())])?;
-        files::write(&self.machine.folder.join("join.env"), &text, self.machine.readers())?;
-        Ok(outcome)
+        Ok(Some((path, settings::assignments("", &[("ETCD_REPLACE", replaces)])?)))
     }
 
     /// Creates the data directory if it is missing, and gives its files to the service.

@@ -1,15 +1,16 @@
 //! The machine on which a bundle is installed: its paths, the service's user, and systemd.
 
-use std::os::unix::fs::lchown;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::{env, fs, io};
+use std::{env, io};
 
 use super::files::Readers;
 
 /// The name of the unit and of its user.
 const SERVICE: &str = "raft-kv";
 const DROP_IN: &str = "/etc/systemd/system/raft-kv.service.d/10-setup.conf";
+/// The directory of the link that enables the unit.
+const WANTS: &str = "/etc/systemd/system/multi-user.target.wants";
 /// Directories that the unit hides, or that are lost together with the member.
 const NO_ARCHIVE: [&str; 6] = ["/home", "/root", "/run", "/tmp", "/var/tmp", "/var/lib/raft-kv"];
 
@@ -42,15 +43,9 @@ impl Machine {
         self.service.map_or(Readers::Owner, |(_, group)| Readers::Group(group))
     }
 
-    /// Makes the service's user the owner of a path, and of everything below it.
+    /// Makes the service's user the owner of a path, and of everything below it, durably.
     pub fn give_to_service(&self, path: &Path) -> io::Result<()> {
-        let Some((user, group)) = self.service else { return Ok(()) };
-        if path.symlink_metadata()?.is_dir() {
-            for entry in fs::read_dir(path)? {
-                self.give_to_service(&entry?.path())?;
-            }
-        }
-        lchown(path, Some(user), Some(group))
+        self.service.map_or(Ok(()), |(user, group)| whole_files::give(path, user, group))
     }
 
     /// Runs this program as the service's user and with its credentials, because root's rights in
@@ -110,6 +105,8 @@ impl Machine {
     pub fn start(&self) -> Result<(), String> {
         output("systemctl", &["daemon-reload"])?;
         output("systemctl", &["enable", SERVICE])?;
+        // systemctl does not sync its link. A changed unit may have that elsewhere.
+        let _ = whole_files::sync_directory(Path::new(WANTS));
         if !self.is_serving() {
             output("systemctl", &["stop", SERVICE])?;
             // This fails if the unit is not loaded, and then there is no failure to forget.

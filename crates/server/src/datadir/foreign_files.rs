@@ -9,7 +9,7 @@ use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use tracing::warn;
 
 /// Maximum number of file names in the warning.
@@ -47,6 +47,8 @@ pub enum Foreign {
     Reserved(String),
     /// A member's log in `member/member`, as after `cp -r` onto an existing folder.
     TooDeep,
+    /// The files of a restore that is running or was interrupted, at this path.
+    UnfinishedRestore(PathBuf),
 }
 
 /// Looks for such files in a data directory that has no log, and in its folder `member`.
@@ -54,6 +56,9 @@ pub enum Foreign {
 /// # Errors
 /// When it cannot be read.
 pub fn find(dir: &DataDir) -> io::Result<Option<Foreign>> {
+    if let Some(path) = dir.unfinished_restore() {
+        return Ok(Some(Foreign::UnfinishedRestore(path)));
+    }
     if dir.files.is_file() && !is_own_text(&dir.files) {
         return Ok(Some(Foreign::Reserved(FOLDER.to_owned())));
     }

@@ -16,7 +16,8 @@ pub const FOLDER: &str = "member";
 /// A regular file in that folder, where etcd needs a directory. etcd therefore exits instead of
 /// serving an empty store, and release 53932d2a refuses the data directory as etcd's.
 pub const GUARD: &str = "snap";
-const GUARD_TEXT: &str = "raft-kv keeps this file so that etcd does not start on its data\n";
+/// The contents of that file.
+pub const GUARD_TEXT: &str = "raft-kv keeps this file so that etcd does not start on its data\n";
 
 /// A data directory, which may not exist yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,13 +62,20 @@ impl DataDir {
         Ok(if dir.files.is_dir() { dir } else { DataDir { files: root.to_owned(), ..dir } })
     }
 
+    /// Returns the files of a restore into this directory that is running or was interrupted.
+    pub fn unfinished_restore(&self) -> Option<PathBuf> {
+        whole_files::unfinished(&self.root.join(FOLDER)).pop()
+    }
+
     /// Creates the directory of the files if it is missing.
     pub(crate) fn create(&self) -> io::Result<FileDisk> {
-        // The guard of the old layout, whose log is gone.
-        if is_own_text(&self.files) {
-            fs::remove_file(&self.files)?;
-        }
+        self.remove_old_guard()?;
         FileDisk::create(&self.files)
+    }
+
+    /// Removes the guard of the old layout, whose log is gone.
+    pub(crate) fn remove_old_guard(&self) -> io::Result<()> {
+        if is_own_text(&self.files) { fs::remove_file(&self.files) } else { Ok(()) }
     }
 
     /// Keeps etcd from starting on this directory. In the old layout, `member` itself is the guard.

@@ -20,6 +20,7 @@ use std::{fs, io};
 use store::Revision;
 use tracing::warn;
 use wal::{FileDisk, LockedDisk};
+use whole_files::Part;
 
 /// Bytes that a copy reads at once, and after a failure.
 const COPIED_BYTES: usize = 1 << 20;
@@ -182,13 +183,10 @@ fn is_damaged(data_dir: &Path) -> io::Result<bool> {
 /// Copies the files of a directory into a new one inside it, durably. A copy that fails leaves
 /// nothing, because it may have filled the disk.
 fn keep_copy(from: &Path, to: &Path) -> io::Result<()> {
-    // The copy of an interrupted run must not look complete, nor keep its space.
-    let unfinished = &to.with_file_name("damaged.tmp");
-    let _ = fs::remove_dir_all(unfinished);
-    fs::create_dir(unfinished)?;
-    let copied = copy_files(from, unfinished).and_then(|()| fs::rename(unfinished, to));
-    copied.and_then(|()| fs::File::open(from)?.sync_all()).map_err(|error| {
-        let _ = fs::remove_dir_all(unfinished);
+    // The part has one name for all copies, so that the next run frees that of an interrupted one.
+    let copied = Part::directory(&to.with_file_name("damaged"), 0o777)
+        .and_then(|part| copy_files(from, &part.contents()).and_then(|()| part.publish_as(to)));
+    copied.map_err(|error| {
         let why = "cannot back up its corrupt files, which needs free space equal to the \
                    size of the directory";
         io::Error::new(error.kind(), format!("{why}: {error}. Nothing was changed"))
@@ -203,10 +201,9 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
             let mut copy = fs::File::create(to.join(entry.file_name()))?;
             copy.set_permissions(metadata.permissions())?;
             copy_readable(&|buffer, at| file.read_exact_at(buffer, at), metadata.len(), &mut copy)?;
-            copy.sync_all()?;
         }
     }
-    fs::File::open(to)?.sync_all()
+    Ok(())
 }
 
 /// Copies `len` bytes. A bad sector becomes ones, because zeros would look like a torn write.
@@ -253,13 +250,13 @@ mod tests {
     fn copy_replaces_that_of_an_interrupted_run() {
         let folder = tempfile::tempdir().unwrap();
         let path = |name| folder.path().join(name);
-        fs::create_dir(path("damaged.tmp")).unwrap();
-        for name in ["file", "damaged.tmp/old"] {
+        fs::create_dir(path("unfinished-damaged.part")).unwrap();
+        for name in ["file", "unfinished-damaged.part/old"] {
             fs::write(path(name), "content").unwrap();
         }
         keep_copy(folder.path(), &path("copy")).unwrap();
         assert!(path("copy/file").exists());
-        assert!(!path("copy/old").exists() && !path("damaged.tmp").exists());
+        assert!(!path("copy/old").exists() && !path("unfinished-damaged.part").exists());
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Writes the data directory of a member of a restored cluster.
 
 use crate::base::cluster::Cluster;
-use crate::datadir::layout::{DataDir, FOLDER, GUARD};
+use crate::datadir::layout::{DataDir, FOLDER, GUARD, GUARD_TEXT};
 use crate::datadir::text_files::{self, is_own_text};
 use crate::datadir::write_behind::WriteBehind;
 use crate::member::new_cluster::first_term;
@@ -9,13 +9,16 @@ use crate::settings::Config;
 use crate::settings::bootstrap::founders;
 use crate::settings::flags::{self, Invocation};
 use replica::{Dataset, Pace, found_cluster};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 use wal::{FileDisk, Lockable as _, LockedDisk};
+use whole_files::Part;
 
+/// The file that a member creates and locks before it writes any other.
+const LOCK: &str = "LOCK";
 /// The entries that a directory may have and still count as empty. A new file system has the first,
-/// and a restore that found the directory in use leaves the second.
-const HARMLESS: [&str; 2] = ["lost+found", "LOCK"];
+/// and a member that could not join leaves the second.
+const HARMLESS: [&str; 2] = ["lost+found", LOCK];
 
 /// A member of a cluster that is yet to be restored.
 #[derive(Debug)]
@@ -40,7 +43,7 @@ impl RestoreTarget {
         let cluster =
             founders(&given, given.value("name")).map_err(|error| error.to_string())?.cluster;
         let target = RestoreTarget { dir: DataDir::new(&Config::data_dir_of(&given)), cluster };
-        check_empty(&target.dir.root).map_err(|error| target.failure(&error))?;
+        target.check_empty().map_err(|error| target.failure(&error))?;
         Ok(target)
     }
 
@@ -54,15 +57,26 @@ impl RestoreTarget {
         &self.cluster
     }
 
-    /// Writes the directory, durably. `pace` receives the bytes of each step, and may abort.
+    /// Writes the directory. Its files appear together and durably, after `give` has been called
+    /// with a path that holds them. `pace` receives the bytes of each step, and may abort.
     ///
     /// # Errors
     /// The disk's, or that of `pace`. Everything that was written is then removed.
-    pub fn write(&self, dataset: Dataset, pace: Pace<'_>) -> Result<(), String> {
+    pub fn write(
+        &self,
+        dataset: Dataset,
+        pace: Pace<'_>,
+        give: &dyn Fn(&Path),
+    ) -> Result<(), String> {
         let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
-        let created: Vec<&Path> = self.dir.files.ancestors().take_while(is_missing).collect();
-        let written = self.lock().and_then(|locked| {
-            self.write_files(&locked, dataset, pace).inspect_err(|_| remove_files(&self.dir.files))
+        let created: Vec<&Path> = self.dir.root.ancestors().take_while(is_missing).collect();
+        let written = self.lock_folder().and_then(|present| {
+            let written = self.write_part(dataset, pace, give);
+            if written.is_err() && present.is_some() && self.check_empty().is_ok() {
+                // The service could not open a lock of root's.
+                let _ = fs::remove_file(self.dir.files.join(LOCK));
+            }
+            written
         });
         written.map_err(|error| {
             created.iter().for_each(|directory| _ = fs::remove_dir(directory));
@@ -70,10 +84,22 @@ impl RestoreTarget {
         })
     }
 
-    fn lock(&self) -> io::Result<LockedDisk<FileDisk>> {
-        let locked = self.dir.create()?.locked().map_err(io::Error::other)?;
+    /// Creates the data directory, and locks `member/` if that exists.
+    fn lock_folder(&self) -> io::Result<Option<LockedDisk<FileDisk>>> {
+        whole_files::create_directories(&self.dir.root, 0o700)?;
+        self.dir.files.is_dir().then(|| lock(&self.dir.files)).transpose()
+    }
+
+    fn write_part(&self, dataset: Dataset, pace: Pace<'_>, give: &dyn Fn(&Path)) -> io::Result<()> {
+        let part = Part::files_in(&self.dir.files, 0o700)?;
         // Again, because reading the backup may have taken minutes.
-        check_empty(&self.dir.root).map(|()| locked)
+        self.check_empty()?;
+        // Held to the end, because this LOCK replaces a present one.
+        let locked = lock(&part.contents())?;
+        self.write_files(&locked, dataset, pace)?;
+        give(part.root());
+        self.dir.remove_old_guard()?;
+        part.publish()
     }
 
     fn write_files(
@@ -82,16 +108,21 @@ impl RestoreTarget {
         dataset: Dataset,
         pace: Pace<'_>,
     ) -> io::Result<()> {
-        self.dir.guard()?;
+        let path = locked.disk().path();
+        fs::write(path.join(GUARD), GUARD_TEXT)?;
         let log = (self.cluster.identity(), wal::Options::default());
         let files = WriteBehind::start(locked.disk().clone())?;
         let founders = self.cluster.first.clone();
         let known = found_cluster((locked, files), log, founders, dataset, first_term(), pace)?;
         // A --force-new-cluster that has stayed in the flags would expel the other founders.
         if self.cluster.first.len() > 1 {
-            fs::write(self.dir.files.join(text_files::FORCED), "")?;
+            fs::write(path.join(text_files::FORCED), "")?;
         }
-        text_files::write_members(&self.dir.files, &Cluster { known, ..self.cluster.clone() })
+        text_files::write_members(path, &Cluster { known, ..self.cluster.clone() })
+    }
+
+    fn check_empty(&self) -> io::Result<()> {
+        check_empty(&self.dir.root, &whole_files::unfinished(&self.dir.files))
     }
 
     fn failure(&self, error: &io::Error) -> String {
@@ -99,17 +130,25 @@ impl RestoreTarget {
     }
 }
 
-fn check_empty(path: &Path) -> io::Result<()> {
+fn lock(path: &Path) -> io::Result<LockedDisk<FileDisk>> {
+    FileDisk::open(path)?.locked().map_err(io::Error::other)
+}
+
+/// Checks that a directory has nothing but harmless entries, and the `unfinished` files of a restore.
+fn check_empty(path: &Path, unfinished: &[PathBuf]) -> io::Result<()> {
     let entries = match fs::read_dir(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries?,
     };
     for entry in entries {
         let name = entry?.file_name();
-        let is_guard = (name == FOLDER || name == GUARD) && is_own_text(&path.join(&name));
-        if name == FOLDER && path.join(FOLDER).is_dir() {
-            check_empty(&path.join(FOLDER))?;
-        } else if !is_guard && !HARMLESS.iter().any(|harmless| name == *harmless) {
+        let entry = path.join(&name);
+        let is_guard = (name == FOLDER || name == GUARD) && is_own_text(&entry);
+        // The links to unfinished files lead nowhere yet.
+        let is_unfinished = unfinished.iter().any(|part| entry == *part || !entry.exists());
+        if name == FOLDER && entry.is_dir() {
+            check_empty(&entry, unfinished)?;
+        } else if !is_guard && !is_unfinished && !HARMLESS.iter().any(|it| name == *it) {
             return Err(io::Error::other(format!(
                 "the directory is not empty (it has {name:?}); move it away, or choose another \
                  --data-dir"
@@ -117,11 +156,4 @@ fn check_empty(path: &Path) -> io::Result<()> {
         }
     }
     Ok(())
-}
-
-/// Removes the files of a directory that was empty when this process locked it.
-fn remove_files(path: &Path) {
-    for entry in fs::read_dir(path).into_iter().flatten().flatten() {
-        let _ = fs::remove_file(entry.path());
-    }
 }

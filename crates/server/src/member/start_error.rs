@@ -189,6 +189,13 @@ impl fmt::Display for StartError {
                  member/member into member",
                 path.display()
             ),
+            StartError::NotOurs { path, found: Foreign::UnfinishedRestore(part) } => write!(
+                f,
+                "a restore into data directory {} is running or was interrupted: wait for it, or \
+                 run it again. To start without its data, remove {} and any files in member/",
+                path.display(),
+                part.display()
+            ),
             StartError::NotOurs { path, found: Foreign::Etcd } => write!(
                 f,
                 "data directory {} belongs to an etcd member: use a different --data-dir. To move \

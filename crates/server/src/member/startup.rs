@@ -48,6 +48,8 @@ impl Planned {
     /// Reads the data directory and the key files, and decides. Logs nothing.
     pub(super) fn new(config: Config) -> Result<Planned, StartError> {
         let at = StartError::at(&config.data_dir);
+        // A restore may have crashed after the moment at which its files appeared.
+        whole_files::complete(&DataDir::new(&config.data_dir).files).map_err(at)?;
         let dir = DataDir::locate(&config.data_dir).map_err(at)?;
         let is_used = dir.files.is_dir() && has_log(&dir.files).map_err(at)?;
         let locked = is_used.then(|| lock(&dir)).transpose()?;

@@ -245,6 +245,32 @@ fn repeated_steps_change_nothing_and_renewed_bundles_need_force() {
 }
 
 #[test]
+#[ignore = "needs strace, and permission to trace"]
+fn key_and_certificate_match_whichever_rename_an_installation_is_killed_at() {
+    let site = Site::new();
+    let pair = || ["key", "crt"].map(|it| site.read(&format!("m1/etc/raft-kv/member/member.{it}")));
+    site.setup(&format!("cluster {}", member("m1")), true, "m1.bundle");
+    site.install("m1", "--new", true, "founds");
+    for nth in 1.. {
+        let old = pair();
+        site.setup("renew --force", true, "m1.bundle");
+        let mut install = isolated("strace");
+        install
+            .words(&format!("-f -o /dev/null --inject=/^rename:signal=KILL:when={nth}"))
+            .arg(BINARY);
+        install.words("setup install raft-kv-cluster/m1.bundle --root m1 --force");
+        let (is_complete, left) =
+            (install.current_dir(site.0.path()).run().status.success(), pair());
+        site.install("m1", "--force", true, "keeps its data");
+        assert!(left == pair() || left == old && !is_complete, "rename {nth}");
+        if is_complete {
+            assert!(nth > 5, "only {nth} renames");
+            break;
+        }
+    }
+}
+
+#[test]
 fn edited_files_that_would_lose_a_key_or_tls_are_refused() {
     let (site, key) = (Site::new(), "m1/etc/raft-kv/member/backup.key");
     let backup = format!("--backup-url=file://{}", site.path("archive").display());

@@ -4,6 +4,7 @@ use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member};
 use crate::support::command::{BINARY, Run as _, isolated};
 use crate::support::members::{is_refused, run, succeeds};
+use crate::support::store::until;
 
 /// Returns a stopped member that has the value `later`, and `saved` in its file `backup.db`.
 async fn backed_up() -> Cluster {
@@ -70,6 +71,77 @@ fn running_member_leaves_a_directory_alone_that_replaces_its_own() {
             shell(&cluster.members[0], &format!("restore new; {script}"));
             cluster.members[0].terminate();
             assert_eq!(value(&mut cluster).await, "saved", "{script}");
+        }
+    });
+}
+
+#[test]
+fn stop_rewrites_removed_files_unless_the_whole_folder_was_emptied() {
+    block_on(async {
+        for (files, expected) in
+            [("META.*", "later"), ("LOCK META.[0-2] *.wal", "later"), ("*", "")]
+        {
+            let mut cluster = backed_up().await;
+            cluster.members[0].start();
+            cluster.wait_until_serving().await;
+            shell(&cluster.members[0], &format!("cd data/member; rm -r {files}"));
+            assert!(cluster.members[0].terminate().success(), "{files}");
+            assert_eq!(value(&mut cluster).await, expected, "{files}");
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs strace, and permission to trace"]
+fn stop_reports_no_corruption_if_its_check_is_slow() {
+    block_on(async {
+        let mut cluster = backed_up().await;
+        cluster.members[0].start();
+        cluster.wait_until_serving().await;
+        let member = &mut cluster.members[0];
+        // Opening all copies of META then outlasts the stop's wait, although none of them hangs.
+        let mut strace = isolated("strace");
+        strace.words("-f -o /dev/null --trace=openat --inject=openat:delay_enter=2s");
+        strace.args((0..4).map(|nth| format!("-P{}/META.{nth}", member.files_dir().display())));
+        let mut tracer = strace.arg(format!("-p{}", member.process_id())).spawn().unwrap();
+        let status = format!("/proc/{}/status", member.process_id());
+        let is_traced =
+            async || !std::fs::read_to_string(&status).unwrap().contains("TracerPid:\t0");
+        until("strace has attached", is_traced).await;
+        assert!(member.terminate().success());
+        tracer.wait().unwrap();
+        let log = member.log();
+        assert!(log.contains("the disk is slow") && !log.contains("found a corrupt"), "{log}");
+    });
+}
+
+#[test]
+#[ignore = "needs strace, and permission to trace"]
+fn restore_that_is_killed_at_any_rename_is_whole_or_can_be_repeated() {
+    block_on(async {
+        let mut cluster = backed_up().await;
+        for prepare in ["true", "mkdir -p data/member"] {
+            for nth in 1.. {
+                let member = &mut cluster.members[0];
+                shell(member, &format!("rm -r data; {prepare}"));
+                let kill = format!("--inject=/^rename:signal=KILL:when={nth}");
+                let mut restore = isolated("strace");
+                restore.args(["-f", "-o", "/dev/null", &kill, BINARY, "snapshot", "restore"]);
+                restore.arg(member.folder.join("backup.db")).args(member.restore_flags());
+                let is_complete = restore.run().status.success();
+                if !member.data_dir().join("member/MEMBERS").exists() {
+                    assert!(!is_complete);
+                    is_refused(member, "is running or was interrupted").await;
+                    let doctor = format!("doctor {}", member.data_dir().display());
+                    assert!(run(&cluster, &doctor).unwrap_err().contains("was interrupted"));
+                    shell(&cluster.members[0], "restore data; test $(ls data) = member");
+                }
+                assert_eq!(value(&mut cluster).await, "saved", "rename {nth} after {prepare}");
+                if is_complete {
+                    assert!(nth > 5, "only {nth} renames");
+                    break;
+                }
+            }
         }
     });
 }

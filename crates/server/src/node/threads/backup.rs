@@ -10,11 +10,10 @@ use futures_util::future::LocalBoxFuture;
 use raft::Index;
 use replica::{BackupSource, Input, NodeEvent, ReadState};
 use std::cell::Cell;
-use std::os::unix::fs::DirBuilderExt as _;
+use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
-use std::{fs, io};
 use tasks::spawn_blocking;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -91,7 +90,7 @@ impl archive::Member for Member {
             let opened = spawn_blocking(move || {
                 // No parent is created, because it may be a missing mount. Opening reports a failure.
                 if let Some(directory) = location.directory().filter(|_| creates) {
-                    let _ = fs::DirBuilder::new().mode(0o700).create(directory);
+                    let _ = whole_files::create_directory(directory, 0o700);
                 }
                 Archive::open(&location)
             });
