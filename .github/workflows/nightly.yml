@@ -23,7 +23,8 @@ jobs:
       matrix:
         part: [full, sim, consensus, models, faults, conformance, drills, planted, fuzz, upgrade, snapshots,
           following, backup, clients, patroni, kubernetes, chart, image, packages, guided, console,
-          monitoring, etcd-common, etcd-e2e, robustness, apiserver, guides, space, large, release, bench, deps, arm64]
+          monitoring, etcd-common, etcd-e2e, robustness, apiserver, guides, space, power, large, release,
+          bench, deps, arm64]
     steps:
       - uses: actions/checkout@v7
         with:
