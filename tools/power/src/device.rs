@@ -70,6 +70,11 @@ impl Device {
         self.state().disks.remove(&number).map(|disk| disk.journal)
     }
 
+    /// Makes the writes up to now durable, even if the file system sends no flush.
+    pub fn make_durable(&self, number: u64) {
+        let _ = self.record(number, Event::Flush);
+    }
+
     /// Kills a process when the disk receives the flush after these `flushes`, before it responds.
     pub fn arm(&self, number: u64, flushes: u64, process: Pid) {
         if let Some(disk) = self.state().disks.get_mut(&number) {

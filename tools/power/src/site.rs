@@ -119,6 +119,7 @@ impl Site<'_> {
     /// Gives the disks to the service, and makes all preparations durable. Only later moments are cut.
     pub fn begin(&mut self) -> Result {
         run("chown -R 65534:65534 disk*; sync -f disk*")?;
+        self.disks.iter().for_each(|disk| self.rig.device.make_durable(*disk));
         self.skip_cuts();
         Ok(())
     }
