@@ -1,6 +1,6 @@
 //! Everything that one disk has received, and what a power cut may leave of it.
 
-use crate::image::Image;
+use crate::image::{BLOCK, Image};
 use bytes::Bytes;
 use splitmix64::SplitMix64;
 use std::collections::BTreeMap;
@@ -39,7 +39,12 @@ impl Journal {
         writes(&events[..flushed]).for_each(|(offset, bytes)| image.write(offset, bytes));
         let mut pending = Vec::new();
         for (offset, bytes) in writes(&events[flushed..]) {
-            let len = if let Loss::Sectors(len) = loss { len } else { bytes.len() };
+            let len = match loss {
+                // ext4 assumes that its superblock, of two sectors in the first block, is never torn.
+                Loss::Sectors(len) if offset == 0 => len.max(BLOCK),
+                Loss::Sectors(len) => len,
+                _ => bytes.len(),
+            };
             let sector = |at| (offset + at as u64, bytes.slice(at..bytes.len().min(at + len)));
             pending.extend((0..bytes.len()).step_by(len).map(sector));
         }
