@@ -111,7 +111,7 @@ fn diagnose_log<D: Disk>(
     let needs_others =
         files.is_outvoted || is_refused || lacks_checkpoint || is_cut_short || held > last;
     let usable = recovered.filter(|_| !files.is_outvoted && !lacks_checkpoint);
-    let refusal = usable.and_then(|found| check_log(found, checkpoint).err());
+    let refusal = usable.and_then(|found| check_log(found, (checkpoint, is_received)).err());
     let refusal = refusal.map(|error| error.to_string());
     damages.extend(refusal.clone());
     let has = position(Wal::intact_after(entry_id(starts_after), disk)?.0);

@@ -151,7 +151,7 @@ fn can_start_from<D: Disk>(
     Ok(found.base.index <= at.index.0
         && (holds || log.last < entry_id(at))
         && !own.iter().any(is_ahead)
-        && check_log(found, offered.base.clone()).is_ok())
+        && check_log(found, (offered.base.clone(), true)).is_ok())
 }
 
 pub(super) fn of_files(source: io::Error) -> WalError {

@@ -199,6 +199,7 @@ impl<D: Disk> Storage<D> {
         }
         let warnings = std::mem::take(&mut found.warnings);
         let mut storage = Storage { wal };
+        check_restore_ended(&found, &checkpoint, is_received)?;
         storage.join_checkpoint(entry_id(checkpoint.position), is_received, &mut found)?;
         let mut restored = restored_log(found, checkpoint)?;
         storage.begin_incarnation(NodeId(identity.member), &mut restored, draw)?;
@@ -283,9 +284,29 @@ pub(crate) fn options_after(checkpoint: Position, options: Options) -> Options {
 }
 
 /// Checks what a start checks of a log that can be read, and changes nothing.
-pub(crate) fn check_log(found: Recovered, checkpoint: LogBase) -> Result<(), StorageError> {
+pub(crate) fn check_log(
+    found: Recovered,
+    (checkpoint, is_received): (LogBase, bool),
+) -> Result<(), StorageError> {
+    check_restore_ended(&found, &checkpoint, is_received)?;
     if goes_on_from(entry_id(checkpoint.position), &found)? {
         check_incarnation(NodeId(found.identity.member), &restored_log(found, checkpoint)?)?;
+    }
+    Ok(())
+}
+
+/// Refuses the log of a restore that ended before it named the incarnation, which is its last write
+/// there. Release 0.3.0 restores in place. Its sole voter would wait for ever to be admitted.
+fn check_restore_ended(
+    found: &Recovered,
+    checkpoint: &LogBase,
+    is_received: bool,
+) -> Result<(), StorageError> {
+    // Otherwise only an admission names a history.
+    let is_founded = !is_received && checkpoint.history != 0 && checkpoint.admitted.is_empty();
+    let is_empty = found.base == entry_id(checkpoint.position) && found.entry_ids.is_empty();
+    if is_founded && is_empty && found.incarnation.start == 1 {
+        return Err(StorageError::PartlyRestored);
     }
     Ok(())
 }
@@ -392,15 +413,36 @@ mod tests {
     use super::*;
     use wal::MemoryDisk;
 
-    #[test]
-    fn log_that_a_restore_left_without_its_term_is_refused() {
+    /// Returns the verdicts of `doctor` and of a start on a log after these writes of a restore.
+    fn are_refused(writes: usize, is_received: bool) -> [bool; 2] {
         let (disk, identity) = (MemoryDisk::default(), Identity { cluster: 1, member: 2 });
-        let base = LogBase { position: Position::new(Term(1), Index(1)), ..LogBase::default() };
-        Wal::create_after(entry_id(base.position), disk.clone(), identity, Options::default())
-            .unwrap();
+        let position = Position::new(Term(1), Index(1));
+        let checkpoint = (LogBase { position, history: 7, ..LogBase::default() }, is_received);
+        let mut wal =
+            Wal::create_after(entry_id(position), disk.clone(), identity, Options::default())
+                .unwrap();
+        if writes > 1 {
+            let hard_state = Some(wal::HardState { term: 5, vote: 0 });
+            wal.append(&wal::Batch { hard_state, ..wal::Batch::default() }).unwrap();
+        }
+        if writes > 2 {
+            wal.begin_incarnation(wal::Incarnation { start: 2, id: 3 }).unwrap();
+        }
+        drop(wal);
         let (_, found) = Wal::open(disk.clone(), Options::default()).unwrap();
-        assert!(matches!(check_log(found, base.clone()), Err(StorageError::PartlyRestored)));
-        let opened = Storage::open_log((base, false), disk, identity, Options::default(), 1);
-        assert!(matches!(opened, Err(StorageError::PartlyRestored)));
+        let checked = check_log(found, checkpoint.clone());
+        let opened = Storage::open_log(checkpoint, disk, identity, Options::default(), 1).map(drop);
+        [checked, opened].map(|result| match result {
+            Err(StorageError::PartlyRestored) => true,
+            other => other.map(|()| false).unwrap(),
+        })
+    }
+
+    #[test]
+    fn log_that_a_restore_left_without_its_term_or_incarnation_is_refused() {
+        assert_eq!(are_refused(1, false), [true; 2]);
+        assert_eq!(are_refused(2, false), [true; 2]);
+        assert_eq!(are_refused(3, false), [false; 2]);
+        assert_eq!(are_refused(2, true), [false; 2], "a new member has joined a restored cluster");
     }
 }
