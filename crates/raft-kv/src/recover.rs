@@ -180,8 +180,10 @@ fn force(
     let on_loss = accepts_loss.then_some(&on_loss as _);
     let forced =
         server::force_new_cluster(&best.locked, Some(&others), report, &mut cluster, on_loss);
-    crate::restore::give_to_owner(best.locked.disk().path(), best.path);
-    forced
+    let given = crate::restore::give_to_owner(best.locked.disk().path(), best.path);
+    let revision = forced?;
+    given.map_err(|error| server::StartError::DataDir { path: best.path.to_owned(), error })?;
+    Ok(revision)
 }
 
 fn check_same_cluster(survivors: &[Survivor<'_>]) -> Result<(), String> {

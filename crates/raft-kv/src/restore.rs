@@ -203,20 +203,23 @@ fn warn_of_variable(flag: &str, used: Option<&str>) {
 }
 
 /// Gives the `files` that root has written to the owner and the group of their data directory, durably.
-pub fn give_to_owner(files: &Path, data_dir: &Path) {
-    let given =
-        data_dir.metadata().and_then(|owner| match geteuid().is_root() && owner.uid() != 0 {
-            true => whole_files::give(files, owner.uid(), owner.gid()),
-            false => Ok(()),
-        });
-    // Only a warning, because the data is complete, and root may lack this right in a container.
-    if let Err(error) = given {
-        cli::print_error(format_args!(
+///
+/// # Errors
+/// The disk's. A refusal is only a warning, because root may lack this right in a container.
+pub fn give_to_owner(files: &Path, data_dir: &Path) -> io::Result<()> {
+    let owner = data_dir.metadata()?;
+    if !geteuid().is_root() || owner.uid() == 0 {
+        return Ok(());
+    }
+    match whole_files::give(files, owner.uid(), owner.gid()) {
+        Err(error) if whole_files::is_refusal(&error) => cli::print_error(format_args!(
             "Warning: cannot give the files to the owner of {}: {error}. Run `chown -R` unless the \
              member runs as root.",
             data_dir.display()
-        ));
+        )),
+        given => given?,
     }
+    Ok(())
 }
 
 /// Prints the facts by which a user can tell whether a state is the right one.

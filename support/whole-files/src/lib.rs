@@ -8,7 +8,7 @@ mod switch;
 mod tests;
 mod tree;
 
-pub use tree::{create_directories, create_directory, give, parent, sync_directory};
+pub use tree::{create_directories, create_directory, give, is_refusal, parent, sync_directory};
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
@@ -37,8 +37,6 @@ enum Place {
     Beside,
     /// The part's files will move into the target, which is a directory.
     Inside,
-    /// The part has the target's name.
-    Renamed,
 }
 
 impl Part {
@@ -118,14 +116,13 @@ impl Part {
     ///
     /// # Errors
     /// Those of the file system. The target then has all of the contents, or none.
-    pub fn publish(mut self) -> io::Result<()> {
+    pub fn publish(self) -> io::Result<()> {
         tree::sync_all(&self.locked, None)?;
         if self.place == Place::Inside {
             return switch::commit(&self.target, &self.locked)
                 .and_then(|()| switch::settle(&self.target, &self.locked));
         }
         fs::rename(&self.path, &self.target)?;
-        self.place = Place::Renamed;
         tree::sync_name(&self.target)
     }
 
@@ -169,8 +166,8 @@ impl Part {
 impl Drop for Part {
     fn drop(&mut self) {
         let is_directory = self.locked.metadata().is_ok_and(|it| it.is_dir());
-        let is_present = has_name(&self.locked, &self.path);
-        if self.place != Place::Renamed && is_present {
+        // A published part has lost its name.
+        if has_name(&self.locked, &self.path) {
             let _ = match is_directory {
                 true => remove_directory(&self.target, &self.path, &self.locked, self.place),
                 false => fs::remove_file(&self.path),
@@ -216,7 +213,7 @@ fn beside(target: &Path) -> Option<PathBuf> {
 fn remove_directory(target: &Path, path: &Path, locked: &File, place: Place) -> io::Result<()> {
     match place {
         Place::Inside => switch::settle(target, locked),
-        Place::Beside | Place::Renamed => fs::remove_dir_all(path),
+        Place::Beside => fs::remove_dir_all(path),
     }
 }
 

@@ -18,11 +18,12 @@ use std::path::{Path, PathBuf};
 /// Those of the file system, also when the parent is missing.
 pub fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
     match DirBuilder::new().mode(mode).create(path) {
-        Err(_) if path.is_dir() => {
-            // Its creator may have crashed before the sync. The parent of a mount point may refuse one.
-            let _ = sync_directory(parent(path));
-            Ok(())
-        }
+        // Its creator may have crashed before the sync.
+        Err(_) if path.is_dir() => match sync_directory(parent(path)) {
+            // The parent of a mount point may be unreadable, or on a read-only file system.
+            Err(error) if is_refusal(&error) => Ok(()),
+            synced => synced,
+        },
         created => created.and_then(|()| sync_name(path)),
     }
 }
@@ -58,6 +59,12 @@ pub fn sync_directory(path: &Path) -> io::Result<()> {
 /// Returns the directory that has the last name of a path.
 pub fn parent(path: &Path) -> &Path {
     path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Returns whether an operation is not permitted or not supported, as opposed to having failed.
+pub fn is_refusal(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
+    matches!(error.kind(), InvalidInput | PermissionDenied | ReadOnlyFilesystem | Unsupported)
 }
 
 /// Makes the last name of a path durable.

@@ -20,6 +20,9 @@ const LOCK: &str = "LOCK";
 /// and a member that could not join leaves the second.
 const HARMLESS: [&str; 2] = ["lost+found", LOCK];
 
+/// Gives a path and everything below it to their final owner.
+type Give<'a> = &'a dyn Fn(&Path) -> io::Result<()>;
+
 /// A member of a cluster that is yet to be restored.
 #[derive(Debug)]
 pub struct RestoreTarget {
@@ -61,13 +64,8 @@ impl RestoreTarget {
     /// with a path that holds them. `pace` receives the bytes of each step, and may abort.
     ///
     /// # Errors
-    /// The disk's, or that of `pace`. Everything that was written is then removed.
-    pub fn write(
-        &self,
-        dataset: Dataset,
-        pace: Pace<'_>,
-        give: &dyn Fn(&Path),
-    ) -> Result<(), String> {
+    /// The disk's, or that of `pace` or `give`. Everything that was written is then removed.
+    pub fn write(&self, dataset: Dataset, pace: Pace<'_>, give: Give<'_>) -> Result<(), String> {
         let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
         let created: Vec<&Path> = self.dir.root.ancestors().take_while(is_missing).collect();
         let written = self.lock_folder().and_then(|present| {
@@ -90,14 +88,14 @@ impl RestoreTarget {
         self.dir.files.is_dir().then(|| lock(&self.dir.files)).transpose()
     }
 
-    fn write_part(&self, dataset: Dataset, pace: Pace<'_>, give: &dyn Fn(&Path)) -> io::Result<()> {
+    fn write_part(&self, dataset: Dataset, pace: Pace<'_>, give: Give<'_>) -> io::Result<()> {
         let part = Part::files_in(&self.dir.files, 0o700)?;
         // Again, because reading the backup may have taken minutes.
         self.check_empty()?;
         // Held to the end, because this LOCK replaces a present one.
         let locked = lock(&part.contents())?;
         self.write_files(&locked, dataset, pace)?;
-        give(part.root());
+        give(part.root())?;
         self.dir.remove_old_guard()?;
         part.publish()
     }

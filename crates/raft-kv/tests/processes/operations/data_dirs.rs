@@ -147,6 +147,31 @@ fn restore_that_is_killed_at_any_rename_is_whole_or_can_be_repeated() {
 }
 
 #[test]
+#[ignore = "needs root and strace"]
+fn restore_for_another_user_fails_if_any_sync_does() {
+    block_on(async {
+        let cluster = backed_up().await;
+        let member = &cluster.members[0];
+        let trace = member.folder.join("trace");
+        for nth in 1.. {
+            shell(member, "rm -r data; mkdir data; chown 65534 data");
+            let fail = format!("--inject=fsync:error=EIO:when={nth}");
+            let mut restore = isolated("strace");
+            restore.args(["-f", "--trace=fsync", "-o"]).arg(&trace);
+            restore.args([&fail, BINARY, "snapshot", "restore"]);
+            let output =
+                restore.arg(member.folder.join("backup.db")).args(member.restore_flags()).run();
+            let has_failed = std::fs::read_to_string(&trace).unwrap().contains("INJECTED");
+            assert_eq!(output.status.success(), !has_failed, "sync {nth}: {output:?}");
+            if !has_failed {
+                assert!(nth > 10, "only {nth} syncs");
+                break;
+            }
+        }
+    });
+}
+
+#[test]
 fn restore_one_level_too_deep_is_refused() {
     block_on(async {
         let mut cluster = backed_up().await;
