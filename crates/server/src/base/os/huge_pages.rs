@@ -11,7 +11,7 @@ pub struct HugePages(());
 impl HugePages {
     /// Allows huge pages, if they pay for a store of this size and fit the memory limit.
     pub fn for_loading(store_bytes: u64, limit: u64) -> Option<HugePages> {
-        (store_bytes >= HUGE_PAGES_BYTES_MIN && limit >= HUGE_PAGES_LIMIT_MIN).then(|| {
+        are_useful(store_bytes, limit, rustix::param::page_size()).then(|| {
             allow_huge_pages(true);
             HugePages(())
         })
@@ -24,10 +24,31 @@ impl Drop for HugePages {
     }
 }
 
+/// A huge page has 2 MiB only if a small one has 4 KiB. With pages of 64 KiB it has 512 MiB, so a
+/// single partly used one could take half of the limit.
+fn are_useful(store_bytes: u64, limit: u64, page_bytes: usize) -> bool {
+    store_bytes >= HUGE_PAGES_BYTES_MIN && limit >= HUGE_PAGES_LIMIT_MIN && page_bytes == 4096
+}
+
 /// Sets whether the kernel follows the allocator's requests for huge pages. It may refuse to.
 pub fn allow_huge_pages(
     #[allow(unused_variables, reason = "only Linux has them")] is_allowed: bool,
 ) {
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(!is_allowed);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn huge_pages_need_a_large_store_a_large_limit_and_pages_of_4_kib() {
+        let (store, limit) = (HUGE_PAGES_BYTES_MIN, HUGE_PAGES_LIMIT_MIN);
+        assert!(are_useful(store, limit, 4 << 10));
+        assert!(!are_useful(store - 1, limit, 4 << 10));
+        assert!(!are_useful(store, limit - 1, 4 << 10));
+        assert!(!are_useful(store, limit, 16 << 10));
+        assert!(!are_useful(store, limit, 64 << 10));
+    }
 }
