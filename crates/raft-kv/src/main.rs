@@ -1,7 +1,6 @@
 //! The binary: runs a member, a playground, an inspection of a log, or a client command.
 //! Through a link named `etcd`, `etcdctl` or `etcdutl`, it behaves as that program.
 
-mod allocator;
 mod backup;
 mod cert;
 mod container;
@@ -140,6 +139,7 @@ fn abort_on_panic() {
 
 fn main() -> ExitCode {
     allocator::configure();
+    server::register_memory_return(allocator::return_at_once);
     server::allow_huge_pages(false);
     abort_on_panic();
     let mut words = std::env::args_os();

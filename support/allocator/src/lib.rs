@@ -1,4 +1,4 @@
-//! The process's allocator.
+//! The process's allocator: mimalloc, configured here and in `build.rs` for small memory limits.
 
 // mimalloc's Rust crates have no safe way to set an option.
 #![allow(unsafe_code)]
@@ -24,10 +24,10 @@ unsafe extern "C" {
 pub fn configure() {
     // SAFETY: the function checks the option's number, and no other thread reads the options yet.
     unsafe { mi_option_set_default(PURGE_DELAY, PURGE_MILLISECONDS) }
-    server::register_memory_return(return_at_once);
 }
 
-fn return_at_once(is_wanted: bool) {
+/// Returns freed memory to the system now, and sets whether later frees do so without a delay.
+pub fn return_at_once(is_wanted: bool) {
     // SAFETY: mimalloc allows both calls on any thread. The option is one aligned word, which other
     // threads read anew for each decision.
     unsafe {
@@ -43,6 +43,15 @@ mod tests {
 
     unsafe extern "C" {
         fn mi_option_get(option: c_int) -> c_long;
+        fn mi_good_size(size: usize) -> usize;
+    }
+
+    #[test]
+    fn linked_mimalloc_has_no_large_pages() {
+        // SAFETY: the function only computes a size.
+        let size = unsafe { mi_good_size(385 << 10) };
+        // A large page would have blocks of 448 KiB. The system's pages may have up to 64 KiB.
+        assert_eq!(size, (385_usize << 10).next_multiple_of(rustix::param::page_size()));
     }
 
     #[test]
