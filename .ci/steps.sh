@@ -1,4 +1,5 @@
-# Shared by .ci/run and .ci/nightly: timed steps, and the installation of tools.
+# shellcheck shell=bash
+# Shared by .ci/run and .ci/part: timed steps, and the installation of tools.
 
 export CARGO_TERM_COLOR=never RUST_BACKTRACE=1
 # Everything is built once, and there are more crates than cores. Without incremental state and in
@@ -8,19 +9,27 @@ export GOFLAGS="${GOFLAGS:-$(go env GOFLAGS 2>/dev/null || true)} -gcflags=all=-
 
 summary=()
 mkdir -p target/ci
-not_checked="$(mktemp -p "$PWD/target/ci")"
-export not_checked
+# .ci/nightly names these files, and records their lines.
+export work="${work:-/dev/null}" not_checked="${not_checked:-/dev/null}"
+# This limit only ends a hang. A step that needs over a third of it on two cores sets its own.
+hang_minutes=60
 
-# step NAME MINUTES COMMAND...: runs a program or a function, and fails if it takes too long.
+export_functions() {
+    local functions
+    mapfile -t functions < <(compgen -A function)
+    export -f "${functions[@]?}"
+}
+
+# step NAME COMMAND...: runs a program or a function, and fails if it hangs.
 step() {
-    local name="$1" minutes="$2" start="$SECONDS" status=0 result=ok
-    shift 2
+    local name="$1" start="$SECONDS" status=0 result=ok
+    shift
     printf '\n== %s (at %s s)\n' "$name" "$SECONDS"
-    export -f $(compgen -A function)
+    export_functions
     # In the background, so that a signal interrupts the wait. `timeout` forwards the signal to
     # its own process group, which has all processes of the step. The shell makes background jobs
     # ignore SIGINT, which tests of ctrl-C need.
-    env --default-signal=INT,QUIT timeout --kill-after=20 "${minutes}m" \
+    env --default-signal=INT,QUIT timeout --kill-after=20 "${hang_minutes}m" \
         bash -euo pipefail -c '"$@"' "$name" "$@" </dev/null &
     running=$!
     wait "$running" || status=$?
@@ -30,15 +39,16 @@ step() {
         124) result=TIMEOUT ;;
         *) result=FAILED ;;
     esac
-    summary+=("$(printf '%5s s  %3s min  %-7s  %s' $((SECONDS - start)) "$minutes" "$result" "$name")")
+    summary+=("$(printf '%5s s  %-7s  %s' $((SECONDS - start)) "$result" "$name")")
     return "$status"
 }
 
 # start_beside COMMAND...: runs a program or a function in the CPU time that later steps leave idle.
 start_beside() {
     rm -f target/ci/beside.status
-    export -f $(compgen -A function)
-    nice -n 19 timeout 40m \
+    export_functions
+    # shellcheck disable=SC2016
+    nice -n 19 timeout 90m \
         bash -c '(set -euo pipefail; "$@"); echo $? >target/ci/beside.status' beside "$@" \
         </dev/null >target/ci/beside.log 2>&1 &
     export beside=$!
@@ -53,16 +63,15 @@ finish_beside() {
 
 print_summary() {
     [ -z "${beside:-}" ] || [ -e target/ci/beside.status ] || kill "$beside" 2>/dev/null || true
-    [ -z "${running:-}" ] || kill "$running" 2>/dev/null || true
-    printf '\n%7s  %7s  %-7s  %s\n' time timeout result step
+    [ -z "${running:-}" ] || { kill "$running" && wait "$running"; } 2>/dev/null || true
+    printf '\n%7s  %-7s  %s\n' time result step
     printf '%s\n' "${summary[@]}"
     printf '%5s s  in all\n' "$SECONDS"
     cat "$not_checked"
-    rm "$not_checked"
 }
 trap print_summary EXIT
 
-# Reports a check that this machine cannot run, now and again in the summary.
+# Reports a check that this machine cannot run. Its part is then incomplete.
 leave_out() {
     printf 'NOT CHECKED: %s\n' "$1" | tee -a "$not_checked"
 }
@@ -97,15 +106,59 @@ install_node() {
     install_unless 'command -v node && command -v npm' nodejs npm
 }
 
-# process_tests FILTER... [OPTION]...: runs tests of real processes. With --workspace, cargo reuses
-# the build of the README's test command.
-process_tests() {
-    cargo test --workspace --test processes -- "$@"
+# install_from_conda FOLDER PACKAGE...: replaces target/FOLDER with packages from conda-forge.
+install_from_conda() {
+    command -v micromamba >/dev/null ||
+        { echo "install micromamba first, which gets these from conda-forge: ${*:2}"; exit 1; }
+    rm -rf "target/$1"
+    micromamba create --quiet --yes --prefix "$PWD/target/$1" --override-channels \
+        --channel conda-forge "${@:2}"
 }
 
-# ignored_tests [OPTION]...: runs the ignored process tests that have no nightly part of their own.
+install_nextest() {
+    local version=0.9.132
+    if [[ "$(target/nextest/bin/cargo-nextest --version 2>/dev/null)" == *" $version"* ]]; then
+        return
+    elif command -v micromamba >/dev/null; then
+        install_from_conda nextest "cargo-nextest=$version"
+    else
+        cargo install --quiet --locked --root target/nextest "cargo-nextest@$version"
+    fi
+}
+
+# counting UNIT PATTERN COMMAND...: runs a command, and adds the numbers in its output to the work of
+# the part. They are the first group of the pattern, which matches from the start of a line.
+counting() {
+    local output count
+    output="$(mktemp -p target/ci)"
+    "${@:3}" 2>&1 | tee "$output" || { rm "$output" && return 1; }
+    count="$(sed -nE "s/^$2.*/\1/p" "$output" | awk '{ sum += $1 } END { printf "%.0f", sum }')"
+    rm "$output"
+    [ "$count" != 0 ] || { echo "the command has reported no $1" && return 1; }
+    echo "$count $1" >>"$work"
+}
+
+# nextest OPTION...: runs tests by .config/nextest.toml. Fails if any filter selects none.
+nextest() {
+    local program=(target/nextest/bin/cargo-nextest nextest) option options=() filters=() filter
+    for option; do
+        case "$option" in
+            *'('*) filters+=("$option") ;;
+            *) options+=("$option") ;;
+        esac
+    done
+    for filter in "${filters[@]}"; do
+        # Nextest itself only requires that one of them does.
+        [ "${#filters[@]}" = 1 ] ||
+            [ -n "$("${program[@]}" list "${options[@]}" --message-format oneline -E "$filter")" ] ||
+            { echo "no test matches $filter" && return 1; }
+    done
+    counting "test runs" ' *Summary .* ([0-9]+) tests? run' \
+        "${program[@]}" run --cargo-quiet --no-tests fail --show-progress none "${options[@]}" "${filters[@]/#/-E}"
+}
+
+# ignored_tests FILTER|OPTION...: runs ignored tests of real processes. With --workspace, cargo reuses
+# the build of the README's test command.
 ignored_tests() {
-    process_tests --ignored --skip capacity:: --skip clients:: --skip upgrade:: --skip old_etcd \
-        --skip backup::stores:: --skip drills:: --skip large_store::store_ten \
-        --skip large_store::commands "$@"
+    nextest --workspace --test processes --run-ignored only "$@"
 }

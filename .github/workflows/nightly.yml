@@ -14,17 +14,23 @@ env:
   RUSTUP_TOOLCHAIN: 1.95.0
 
 jobs:
+  table:
+    runs-on: ubuntu-24.04
+    outputs:
+      parts: ${{ steps.read.outputs.parts }}
+    steps:
+      - uses: actions/checkout@v7
+      - id: read
+        run: echo "parts=$(grep -o '^[a-z][^ ]*' .ci/parts.txt | jq -cnR '[inputs]')" >>"$GITHUB_OUTPUT"
+
   nightly:
+    needs: table
     # The tests need etcdctl 3.4, which later releases of Ubuntu do not have.
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:
-        part: [full, sim, consensus, models, faults, conformance, drills, planted, fuzz, upgrade, snapshots,
-          following, backup, clients, patroni, kubernetes, chart, image, packages, guided, console,
-          monitoring, etcd-common, etcd-e2e, robustness, apiserver, guides, space, power, large, release,
-          bench, deps, arm64]
+        part: ${{ fromJSON(needs.table.outputs.parts) }}
     steps:
       - uses: actions/checkout@v7
         with:
@@ -32,6 +38,8 @@ jobs:
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v3
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component rustfmt,clippy
+      # Patroni and some members run as other users, who must reach the checkout.
+      - run: chmod o+x "$HOME"
       - run: sudo --preserve-env=RUSTUP_TOOLCHAIN env "PATH=$PATH" "HOME=$HOME" .ci/nightly ${{ matrix.part }}
       - if: failure()
         uses: actions/upload-artifact@v7

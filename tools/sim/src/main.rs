@@ -15,6 +15,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// The command that starts this program, for the `repeat:` lines.
 const COMMAND: &str = "cargo run --profile quick -p sim --";
 
+/// The number of runs that is enough to reach the rarest mark.
+const RUNS_FOR_MARKS: u64 = 15_000;
+
 /// Runs whole clusters in simulated time, injects faults, and checks safety and liveness rules.
 ///
 /// At a given commit, the same seed always produces the same run.
@@ -56,7 +59,7 @@ struct Flags {
     /// Give every run faults that last, as one in eight has by default.
     #[arg(long)]
     lasting: bool,
-    /// Fail if any rare state (mark) was reached by no run.
+    /// Fail if any rare state (mark) was reached by no run. Continues beyond --minutes to find it.
     #[arg(long)]
     require_marks: bool,
 }
@@ -159,6 +162,7 @@ fn many(flags: &Flags, first_seed: u64, overrides: &Overrides) -> ExitCode {
         first_seed,
         runs: flags.runs.unwrap_or(u64::MAX),
         time: Duration::from_secs_f64(minutes * 60.0),
+        runs_for_marks: if flags.require_marks { RUNS_FOR_MARKS } else { 0 },
         threads: flags.threads.unwrap_or(cores),
         overrides: overrides.clone(),
     };

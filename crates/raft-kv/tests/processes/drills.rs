@@ -5,8 +5,7 @@
 //! | variable | meaning |
 //! |---|---|
 //! | `RAFT_KV_SEED` | the first seed; it repeats the choices, but not the timing |
-//! | `RAFT_KV_DRILLS` | number of consecutive seeds; 1, or no limit if minutes are given |
-//! | `RAFT_KV_DRILL_MINUTES` | time after which no further seed begins |
+//! | `RAFT_KV_DRILLS` | number of consecutive seeds, 1 |
 //! | `RAFT_KV_DRILLS_AT_ONCE` | number of seeds that run concurrently, 1 |
 //! | `RAFT_KV_DRILL_ROUNDS` | the kinds of rounds that run, `mixed,slow,unreadable` |
 //! | `RAFT_KV_DRILL_SLACK` | seconds added to each documented time, for a busy machine, 5 |
@@ -43,11 +42,8 @@ use crate::support::{block_on, count_from_env, print_note, repeat, seed};
 #[test]
 #[ignore = "needs root, network namespaces, loop devices, and the tools of `.ci/nightly drills`"]
 fn random_drills_lose_no_data_and_show_true_signals() {
-    let (first, start) = (seed("drills"), Instant::now());
-    let minutes = count_from_env("RAFT_KV_DRILL_MINUTES", 0);
-    let count = count_from_env("RAFT_KV_DRILLS", if minutes == 0 { 1 } else { u64::MAX });
-    let has_time = |_: &u64| minutes == 0 || start.elapsed().as_secs() < 60 * minutes;
-    let seeds = Mutex::new((0..count).map(|n| first.wrapping_add(n)).take_while(has_time));
+    let (first, count) = (seed("drills"), count_from_env("RAFT_KV_DRILLS", 1));
+    let seeds = Mutex::new((0..count).map(|n| first.wrapping_add(n)));
     let next_seed = || seeds.lock().unwrap().next();
     let outcomes: Vec<Outcome> = thread::scope(|scope| {
         let work = || std::iter::from_fn(next_seed).map(run).collect::<Vec<_>>();

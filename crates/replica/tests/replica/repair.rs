@@ -50,7 +50,7 @@ fn comes_back_whole(mut cluster: Cluster, victim: NodeId, what: &str) {
 
 #[test]
 fn members_heal_a_changed_sector_anywhere() {
-    let mut rng = SplitMix64::new(1);
+    let mut rng = SplitMix64::new(splitmix64::test_seed());
     let (mut changed, mut kinds, mut outlooks) = (0, BTreeSet::new(), BTreeSet::new());
     let count = splitmix64::count_from_env("REPLICA_SECTORS", 200);
     // A short run continues until it has covered every case.

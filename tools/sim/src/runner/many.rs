@@ -25,6 +25,8 @@ pub struct Plan {
     pub runs: u64,
     /// The time after which no run begins.
     pub time: Duration,
+    /// While a mark is missing, runs continue beyond `time` until there are this many.
+    pub runs_for_marks: u64,
     /// Threads.
     pub threads: usize,
     /// Changes to all scenarios.
@@ -94,10 +96,17 @@ impl Shared<'_> {
     fn lock(&self) -> std::sync::MutexGuard<'_, (Summary, Option<FoundFailure>)> {
         self.summary.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
+
+    fn has_time(&self) -> bool {
+        let needs_marks = |summary: &Summary| {
+            summary.runs < self.plan.runs_for_marks && !summary.totals.marks.missing().is_empty()
+        };
+        self.start.elapsed() < self.plan.time || needs_marks(&self.lock().0)
+    }
 }
 
 fn work(shared: &Shared<'_>) {
-    while !shared.stop.load(Ordering::Relaxed) && shared.start.elapsed() < shared.plan.time {
+    while !shared.stop.load(Ordering::Relaxed) && shared.has_time() {
         let number = shared.next.fetch_add(1, Ordering::Relaxed);
         if number >= shared.plan.runs {
             return;

@@ -35,8 +35,9 @@ pub mod wall_clock;
 pub mod watches;
 pub mod writers;
 
+use std::fs::File;
 use std::io::Write;
-use std::sync::{Mutex, PoisonError};
+use std::path::Path;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 pub use splitmix64::count_from_env;
@@ -81,7 +82,8 @@ fn run_boxed(test: std::pin::Pin<Box<dyn Future<Output = ()> + '_>>) {
 /// Runs a test that saturates the CPU or the disk. Such tests exclude each other; tests that use
 /// [`block_on`] continue.
 pub fn run_alone(test: impl Future<Output = ()>) {
-    static TURN: Mutex<()> = Mutex::new(());
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    // A file, because nextest gives each test its own process.
+    let turn = File::create(Path::new(env!("CARGO_TARGET_TMPDIR")).join("alone.lock")).unwrap();
+    turn.lock().unwrap();
     block_on(test);
 }

@@ -170,8 +170,6 @@ impl WorkingCopy {
         cargo.envs(PROFILE.map(|(key, value)| (format!("CARGO_PROFILE_PLANTED_{key}"), value)));
         // This variable would override the profile, and CI systems often set it to 0.
         cargo.env_remove("CARGO_INCREMENTAL");
-        // The gate's wrapper would reject a bug that causes a warning.
-        cargo.env_remove("RUSTC_WORKSPACE_WRAPPER");
         // A test may miss its bug at the smaller size of the gate.
         cargo.env("RAFT_KV_FULL_SIZE", "1");
         cargo.env("CARGO_TARGET_DIR", self.folder.join("target")).env("CARGO_TERM_COLOR", "never");

@@ -1,0 +1,88 @@
+# shellcheck shell=bash
+# Installs the tools that only parts of .ci/nightly need.
+set -euo pipefail
+
+# Installs the host's release, whose C library the binary needs, and downloads its packages of etcd.
+install_system() {
+    mkdir -p target/packages/files/etcd
+    cd target/packages
+    if [ ! -d system ]; then
+        rm -rf partial
+        debootstrap --variant=minbase --include=systemd,dbus \
+            "$(source /etc/os-release && echo "$VERSION_CODENAME")" partial >debootstrap.log
+        mv partial system
+    fi
+    cd files/etcd
+    rm -f ./*.deb
+    apt-get update -qq
+    apt-get download -qq etcd-server etcd-client
+}
+
+install_llvm_tools() {
+    rustup component add llvm-tools ||
+        install_from_conda llvm "llvm-tools=$(rustc -vV | sed -n 's/^LLVM version: //p')"
+}
+
+install_mkfs() {
+    install_unless 'hash mkfs.ext4 mkfs.xfs mkfs.btrfs' e2fsprogs xfsprogs btrfs-progs
+}
+
+install_seaweedfs() {
+    local version=4.18
+    [[ "$(target/seaweedfs/bin/weed version 2>/dev/null)" == *" $version "* ]] ||
+        install_from_conda seaweedfs "seaweedfs=$version"
+}
+
+install_languages() {
+    install_go
+    install_node
+    install_unless 'command -v mvn && command -v javac' maven default-jdk-headless
+    install_unless 'python3 -c "import ensurepip, venv"' python3-venv
+    # etcd-client's build imports definitions that Debian has in a package of their own.
+    install_unless 'protoc -o /dev/null google/protobuf/descriptor.proto' \
+        protobuf-compiler libprotobuf-dev
+}
+
+install_browser() {
+    install_unless 'command -v chromium' chromium
+    install_node
+    # Playwright needs Node 20, and Debian 12 has 18.
+    if [ "$(node --print 'parseInt(process.versions.node)')" -lt 20 ] && [ ! -d target/node ]; then
+        install_from_conda node nodejs=22
+    fi
+}
+
+install_patroni() {
+    install_unless 'ls /usr/lib/postgresql/*/bin/postgres' postgresql
+    install_unless 'command -v ip && python3 -c "import ensurepip, venv"' iproute2 python3-venv
+    python3 -m venv target/patroni
+    target/patroni/bin/pip install --quiet --requirement tests/patroni/requirements.txt
+}
+
+install_kubernetes() {
+    local version=1.34.3
+    install_unless 'hash ip curl && python3 -c "import ctypes, ssl"' iproute2 curl python3
+    [ "$(target/kubernetes/bin/kubeadm version --output=short 2>/dev/null)" = "v$version" ] ||
+        install_from_conda kubernetes "kubernetes-server=$version" "kubernetes-client=$version"
+}
+
+# Unpacks Debian's package, because installing it would start a service.
+install_prometheus() {
+    install_unless 'hash ip jsonnet openssl && python3 -c "import ssl"' \
+        iproute2 jsonnet openssl python3
+    if [ ! -x target/prometheus/usr/bin/promtool ]; then
+        mkdir -p target/prometheus
+        cd target/prometheus
+        apt-get update -qq
+        apt-get download -qq prometheus
+        # Later distributions have promtool in a package of its own.
+        if apt-cache show promtool >/dev/null 2>&1; then apt-get download -qq promtool; fi
+        for package in *.deb; do dpkg --extract "$package" .; done
+    fi
+}
+
+install_helm() {
+    local version=4.2.0
+    [[ "$(target/helm/bin/helm version --short 2>/dev/null)" == "v$version"* ]] ||
+        install_from_conda helm "kubernetes-helm=$version"
+}
