@@ -24,7 +24,7 @@ fn new_pair(target: &Path, text: &str) -> Part {
 /// Releases the lock and removes nothing, as a killed process does.
 fn crash(mut part: Part) {
     part.locked.unlock().unwrap();
-    part.place = Place::Renamed;
+    part.path.clear();
 }
 
 #[test]
