@@ -28,9 +28,10 @@ step() {
     export_functions
     # In the background, so that a signal interrupts the wait. `timeout` forwards the signal to
     # its own process group, which has all processes of the step. The shell makes background jobs
-    # ignore SIGINT, which tests of ctrl-C need.
+    # ignore SIGINT, which tests of ctrl-C need. Descriptor 8 is the lock of a part, which a daemon
+    # must not keep.
     env --default-signal=INT,QUIT timeout --kill-after=20 "${hang_minutes}m" \
-        bash -euo pipefail -c '"$@"' "$name" "$@" </dev/null &
+        bash -euo pipefail -c 'exec 8>&-; "$@"' "$name" "$@" </dev/null &
     running=$!
     wait "$running" || status=$?
     running=
@@ -130,7 +131,7 @@ install_nextest() {
 # the part. They are the first group of the pattern, which matches from the start of a line.
 counting() {
     local output count
-    output="$(mktemp -p target/ci)"
+    output="$(mktemp)"
     "${@:3}" 2>&1 | tee "$output" || { rm "$output" && return 1; }
     count="$(sed -nE "s/^$2.*/\1/p" "$output" | awk '{ sum += $1 } END { printf "%.0f", sum }')"
     rm "$output"
@@ -150,7 +151,7 @@ nextest() {
     for filter in "${filters[@]}"; do
         # Nextest itself only requires that one of them does.
         [ "${#filters[@]}" = 1 ] ||
-            [ -n "$("${program[@]}" list "${options[@]}" --message-format oneline -E "$filter")" ] ||
+            [ -n "$("${program[@]}" list --cargo-quiet "${options[@]/#--no-capture/--no-pager}" --message-format oneline -E "$filter")" ] ||
             { echo "no test matches $filter" && return 1; }
     done
     counting "test runs" ' *Summary .* ([0-9]+) tests? run' \

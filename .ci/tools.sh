@@ -86,3 +86,11 @@ install_helm() {
     [[ "$(target/helm/bin/helm version --short 2>/dev/null)" == "v$version"* ]] ||
         install_from_conda helm "kubernetes-helm=$version"
 }
+
+install_cargo_deny() {
+    # An optimised build takes four times as long, and the program runs for a second.
+    cargo deny --version 2>/dev/null | grep -q 'cargo-deny 0\.22\.' ||
+        CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off \
+            CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 \
+            cargo install --quiet --locked --no-default-features cargo-deny@0.22.2
+}
