@@ -109,8 +109,7 @@ fn recover(options: &Options) -> Result<(), String> {
     if let Some(why) = discarded.as_ref().filter(|_| !options.discard_readable_data) {
         return Err(format!("{why} Nothing was changed."));
     }
-    let revision =
-        force(best, &survivors, discarded.is_some(), print).map_err(|error| error.to_string())?;
+    let revision = force(best, &survivors, discarded.is_some(), print)?;
     if !best.lost_values.is_empty() {
         print(format!(
             "These values are lost: {}. `raft-kv doctor` lists all.",
@@ -166,10 +165,10 @@ fn force(
     survivors: &[Survivor<'_>],
     accepts_loss: bool,
     print: impl Fn(String),
-) -> Result<store::Revision, server::StartError> {
-    if let Some(why) =
-        server::check_all_stopped(&best.cluster, &PeerAddresses::default(), &[], &|| false)?
-    {
+) -> Result<store::Revision, String> {
+    let running =
+        server::check_all_stopped(&best.cluster, &PeerAddresses::default(), &[], &|| false);
+    if let Some(why) = running.map_err(|error| error.to_string())? {
         print(format!("Warning: {why}; make sure that it has."));
     }
     let (others, mut cluster) = (disks_except(survivors, best.path), best.cluster.clone());
@@ -181,8 +180,14 @@ fn force(
     let forced =
         server::force_new_cluster(&best.locked, Some(&others), report, &mut cluster, on_loss);
     let given = crate::restore::give_to_owner(best.locked.disk().path(), best.path);
-    let revision = forced?;
-    given.map_err(|error| server::StartError::DataDir { path: best.path.to_owned(), error })?;
+    let revision = forced.map_err(|error| error.to_string())?;
+    given.map_err(|error| {
+        format!(
+            "{} is now the only member of a new cluster, but its files could not be given to their \
+             owner: {error}. Check the disk, and run `chown -R` and `sync` before you start it.",
+            best.path.display()
+        )
+    })?;
     Ok(revision)
 }
 

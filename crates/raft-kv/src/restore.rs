@@ -5,7 +5,6 @@ use replica::{Dataset, FeatureLevel, Member};
 use rustix::process::geteuid;
 use server::{RestoreTarget, ServerName};
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -202,16 +201,15 @@ fn warn_of_variable(flag: &str, used: Option<&str>) {
     }
 }
 
-/// Gives the `files` that root has written to the owner and the group of their data directory, durably.
+/// Gives the `files` that root has written to the owner of their folder or data directory, durably.
 ///
 /// # Errors
 /// The disk's. A refusal is only a warning, because root may lack this right in a container.
 pub fn give_to_owner(files: &Path, data_dir: &Path) -> io::Result<()> {
-    let owner = data_dir.metadata()?;
-    if !geteuid().is_root() || owner.uid() == 0 {
+    if !geteuid().is_root() {
         return Ok(());
     }
-    match whole_files::give(files, owner.uid(), owner.gid()) {
+    match whole_files::give_to_owner(files, data_dir) {
         Err(error) if whole_files::is_refusal(&error) => cli::print_error(format_args!(
             "Warning: cannot give the files to the owner of {}: {error}. Run `chown -R` unless the \
              member runs as root.",

@@ -8,7 +8,9 @@ mod switch;
 mod tests;
 mod tree;
 
-pub use tree::{create_directories, create_directory, give, is_refusal, parent, sync_directory};
+pub use tree::{
+    create_directories, create_directory, give, give_to_owner, is_refusal, parent, sync_directory,
+};
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File, Permissions, TryLockError};

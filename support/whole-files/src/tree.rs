@@ -9,7 +9,7 @@ use std::fs::{DirBuilder, File};
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{DirBuilderExt as _, fchown};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 /// Creates a directory unless it exists, and makes its name durable. The umask applies to `mode`.
@@ -46,6 +46,23 @@ pub fn create_directories(path: &Path, mode: u32) -> io::Result<()> {
 /// Those of the file system, also when the path is a symbolic link.
 pub fn give(path: &Path, user: u32, group: u32) -> io::Result<()> {
     sync_all(&open(CWD, path, OFlags::empty())?, Some((user, group)))
+}
+
+/// Gives everything in a directory to the directory's owner, durably. The path may be a symbolic
+/// link. If root owns the directory, it goes to the owner of `outer`, but never through a link.
+///
+/// # Errors
+/// Those of the file system.
+pub fn give_to_owner(path: &Path, outer: &Path) -> io::Result<()> {
+    let (directory, outer) = (File::open(path)?, outer.metadata()?);
+    let own = directory.metadata()?;
+    if own.uid() != 0 {
+        sync_all(&directory, Some((own.uid(), own.gid())))
+    } else if outer.uid() != 0 && !path.is_symlink() {
+        give(path, outer.uid(), outer.gid())
+    } else {
+        Ok(())
+    }
 }
 
 /// Makes the names in a directory durable.

@@ -16,9 +16,11 @@ use whole_files::Part;
 
 /// The file that a member creates and locks before it writes any other.
 const LOCK: &str = "LOCK";
+/// The file of free space, which a running member creates again after it was wiped.
+const RESERVE: &str = "raft-kv.reserve";
 /// The entries that a directory may have and still count as empty. A new file system has the first,
 /// and a member that could not join leaves the second.
-const HARMLESS: [&str; 2] = ["lost+found", LOCK];
+const HARMLESS: [&str; 3] = ["lost+found", LOCK, RESERVE];
 
 /// Gives a path and everything below it to their final owner.
 type Give<'a> = &'a dyn Fn(&Path) -> io::Result<()>;
@@ -64,7 +66,7 @@ impl RestoreTarget {
     /// with a path that holds them. `pace` receives the bytes of each step, and may abort.
     ///
     /// # Errors
-    /// The disk's, or that of `pace` or `give`. Everything that was written is then removed.
+    /// The disk's, or that of `pace` or `give`. The directory then has all files or none.
     pub fn write(&self, dataset: Dataset, pace: Pace<'_>, give: Give<'_>) -> Result<(), String> {
         let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
         let created: Vec<&Path> = self.dir.root.ancestors().take_while(is_missing).collect();
@@ -92,6 +94,9 @@ impl RestoreTarget {
         let part = Part::files_in(&self.dir.files, 0o700)?;
         // Again, because reading the backup may have taken minutes.
         self.check_empty()?;
+        for folder in [&self.dir.root, &self.dir.files] {
+            let _ = fs::remove_file(folder.join(RESERVE));
+        }
         // Held to the end, because this LOCK replaces a present one.
         let locked = lock(&part.contents())?;
         self.write_files(&locked, dataset, pace)?;

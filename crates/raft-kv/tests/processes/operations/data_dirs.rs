@@ -47,6 +47,7 @@ fn runbooks_wipe_and_restore_through_the_member_folder() {
         let mut cluster = backed_up().await;
         for (script, expected) in [
             ("restore data", "saved"),
+            ("mkdir data/member; touch data/member/raft-kv.reserve; restore data", "saved"),
             ("restore one; cp -r one/member data/", "saved"),
             ("restore two; mv two/* data/", "saved"),
             ("true", ""),
@@ -167,6 +168,24 @@ fn restore_for_another_user_fails_if_any_sync_does() {
                 assert!(nth > 10, "only {nth} syncs");
                 break;
             }
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs root"]
+fn files_of_roots_restore_and_recovery_go_to_the_service() {
+    block_on(async {
+        let cluster = backed_up().await;
+        let check = r#"test -z "$(find -L data/member -user root)""#;
+        for prepare in [
+            "mkdir data; chown 65534 data",
+            "mkdir -p data/member; chown 65534 data/member",
+            "mkdir data disk; ln -s ../disk data/member; chown 65534 data disk",
+        ] {
+            let commands = format!("restore data; {check}; \"$0\" recover data --new-cluster");
+            let script = format!("rm -rf data disk; {prepare}; {commands}; {check}");
+            shell(&cluster.members[0], &script);
         }
     });
 }
