@@ -177,6 +177,8 @@ fn force(
         print(format!("discarded entry {index} and all later ones, because it needs a lost value"));
     };
     let on_loss = accepts_loss.then_some(&on_loss as _);
+    // An exit from here on could leave files of root's, which the member cannot open.
+    crate::restore::Interrupt::catch()?;
     let forced =
         server::force_new_cluster(&best.locked, Some(&others), report, &mut cluster, on_loss);
     let given = crate::restore::give_to_owner(best.locked.disk().path(), best.path);

@@ -66,6 +66,12 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// Makes all creations, renames and removals up to now durable.
     fn sync_directory(&self) -> io::Result<()>;
 
+    /// Fails while the next start would not find these files, because the directory was moved,
+    /// replaced or wiped.
+    fn check_place(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Completes a durable write that changes no file's contents. Fails only if the disk can write
     /// nothing at all.
     fn probe(&self) -> io::Result<()> {

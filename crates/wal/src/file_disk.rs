@@ -175,29 +175,27 @@ impl FileDisk {
         self.remove(name).map(|()| file.ok())
     }
 
-    /// Returns the directory's path, unless that now names another directory, or holds the files of
-    /// one. Restored files must not be taken for corrupt ones, and repaired.
+    /// Returns the directory's path, unless that now names another directory, holds the files of one,
+    /// or was wiped. Restored files must not be taken for corrupt ones, and a wipe must not be repaired.
     pub fn own_path(&self) -> io::Result<&Path> {
+        let gone = |how: &str| {
+            Err(io::Error::other(format!(
+                "{} was {how} while it was in use",
+                self.path().display()
+            )))
+        };
         let (named, open) = (self.path().metadata()?, self.directory.handle.metadata()?);
-        let locked = self.directory.locked_inode.load(Ordering::Relaxed);
-        let has_other_lock = locked != 0
-            && self
-                .path()
-                .join(LOCK_NAME)
-                .metadata()
-                .is_ok_and(|it| it.is_file() && it.ino() != locked);
-        if (named.dev(), named.ino()) != (open.dev(), open.ino()) || has_other_lock {
-            let path = self.path().display();
-            return Err(io::Error::other(format!("{path} was replaced while it was in use")));
+        if (named.dev(), named.ino()) != (open.dev(), open.ino()) {
+            return gone("replaced");
         }
-        Ok(self.path())
-    }
-
-    /// Returns whether `LOCK` and all copies of META are gone, which no fault of one file causes.
-    pub fn is_wiped(&self) -> bool {
-        let has_any =
-            |names: &[String]| crate::meta::exists(names) || names.iter().any(|it| it == LOCK_NAME);
-        self.names().is_ok_and(|names| !has_any(&names))
+        let locked = self.directory.locked_inode.load(Ordering::Relaxed);
+        let is_missing = |name: String| matches!(self.path().join(name).try_exists(), Ok(false));
+        match (locked != 0).then(|| self.path().join(LOCK_NAME).metadata()) {
+            Some(Ok(lock)) if lock.is_file() && lock.ino() != locked => gone("replaced"),
+            // No fault of one file removes LOCK and all copies of META.
+            Some(Err(_)) if crate::meta::names().all(is_missing) => gone("wiped"),
+            _ => Ok(self.path()),
+        }
     }
 
     /// Returns the size of the directory's file system in bytes; 0 if that is unknown.
@@ -253,6 +251,10 @@ impl Disk for FileDisk {
             Err(TryLockError::WouldBlock) => Err(io::Error::from(io::ErrorKind::WouldBlock)),
             Err(TryLockError::Error(error)) => Err(error),
         }
+    }
+
+    fn check_place(&self) -> io::Result<()> {
+        self.own_path().map(drop)
     }
 
     fn probe(&self) -> io::Result<()> {

@@ -87,7 +87,9 @@ pub use crate::readable::{
     ReadableBatch, WantedEntry, last_readable, read_wanted_entries, visit_readable_batches,
 };
 pub use crate::rebuild::rebuild_batches;
-pub use crate::reserve::{DrawingFile, release_reserve, reserve_len, with_reserve};
+pub use crate::reserve::{
+    DrawingFile, NAME as RESERVE_NAME, release_reserve, reserve_len, with_reserve,
+};
 pub use crate::scan::Scan;
 pub use crate::segment::{is_log_file, is_temporary};
 pub use crate::wal::{Space, Wal, needs_space};

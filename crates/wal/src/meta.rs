@@ -251,7 +251,12 @@ pub(crate) fn check_meta<D: Disk>(disk: &D) -> io::Result<u64> {
 
 /// Returns whether any copy, whole or not, exists.
 pub(crate) fn exists(names: &[String]) -> bool {
-    (0..COPIES).any(|copy| names.contains(&Meta::name(copy)))
+    self::names().any(|name| names.contains(&name))
+}
+
+/// Returns the names of all copies.
+pub(crate) fn names() -> impl Iterator<Item = String> {
+    (0..COPIES).map(Meta::name)
 }
 
 /// Returns the newest whole copy: the highest sequence, wherever it stands.

@@ -9,7 +9,8 @@ use crate::disk::{Disk, DiskFile};
 use crate::error::is_full;
 use crate::sector::BLOCK;
 
-pub(crate) const NAME: &str = "raft-kv.reserve";
+/// The name of the file.
+pub const NAME: &str = "raft-kv.reserve";
 
 /// The reserve grows in steps of at least its full length divided by this.
 pub(crate) const STEPS: u64 = 16;

@@ -156,6 +156,14 @@ impl<D: Disk> DiskWriter<D> {
         self.storage.disk().probe()
     }
 
+    /// Checks that the next start would find the log. A driver writes nothing while it would not.
+    ///
+    /// # Errors
+    /// What has become of the directory.
+    pub fn check_place(&self) -> io::Result<()> {
+        self.storage.disk().check_place()
+    }
+
     /// Carries out the releases that are queued behind a blocked write, as far as no pending write
     /// replaces their entries. They may free the space that it waits for.
     fn release_early(&mut self) -> io::Result<()> {

@@ -18,8 +18,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The result of one check.
 enum Found {
     Intact,
-    /// `LOCK` and all copies of META are gone, as after `rm -r member/*`.
-    Wiped,
+    /// The directory was replaced, or wiped as by `rm -r member/*`.
+    Gone,
     Error(io::Error),
 }
 
@@ -32,8 +32,8 @@ pub fn check_and_repair(check: FileCheck<FileDisk>, inbox: &NodeInbox) -> Result
     let results = check_repeatedly(check);
     let mut damage = match results.recv_timeout(STOP_CHECK_TIMEOUT) {
         Ok(Found::Intact) => return Ok(()),
-        Ok(Found::Wiped) => {
-            warn!("the data directory was wiped, so its files are not rewritten before stopping");
+        Ok(Found::Gone) => {
+            warn!("the data directory is gone, so its files are not rewritten before stopping");
             return Ok(());
         }
         Ok(Found::Error(error)) if wal::is_damage(&error) => error.to_string(),
@@ -56,7 +56,7 @@ pub fn check_and_repair(check: FileCheck<FileDisk>, inbox: &NodeInbox) -> Result
             let _ = inbox.send(NodeEvent::Inputs(vec![Input::Damaged(damage.clone())]).into());
         }
         match results.recv_timeout(DRAIN_TIMEOUT) {
-            Ok(Found::Intact | Found::Wiped) => return Ok(()),
+            Ok(Found::Intact | Found::Gone) => return Ok(()),
             Ok(Found::Error(error)) => damage = error.to_string(),
             Err(_) => {}
         }
@@ -71,7 +71,7 @@ fn check_repeatedly(check: FileCheck<FileDisk>) -> Receiver<Found> {
     let spawned = tasks::spawn_thread("check", move || {
         let run = || match check.run() {
             Ok(()) => Found::Intact,
-            Err(_) if check.disk().is_wiped() => Found::Wiped,
+            Err(_) if check.disk().own_path().is_err() => Found::Gone,
             Err(error) => Found::Error(error),
         };
         while sender.send(run()).is_ok() {

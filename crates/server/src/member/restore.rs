@@ -16,11 +16,9 @@ use whole_files::Part;
 
 /// The file that a member creates and locks before it writes any other.
 const LOCK: &str = "LOCK";
-/// The file of free space, which a running member creates again after it was wiped.
-const RESERVE: &str = "raft-kv.reserve";
 /// The entries that a directory may have and still count as empty. A new file system has the first,
-/// and a member that could not join leaves the second.
-const HARMLESS: [&str; 3] = ["lost+found", LOCK, RESERVE];
+/// a member that could not join leaves the second, and one that is being wiped may leave the third.
+const HARMLESS: [&str; 3] = ["lost+found", LOCK, wal::RESERVE_NAME];
 
 /// Gives a path and everything below it to their final owner.
 type Give<'a> = &'a dyn Fn(&Path) -> io::Result<()>;
@@ -95,7 +93,7 @@ impl RestoreTarget {
         // Again, because reading the backup may have taken minutes.
         self.check_empty()?;
         for folder in [&self.dir.root, &self.dir.files] {
-            let _ = fs::remove_file(folder.join(RESERVE));
+            let _ = fs::remove_file(folder.join(wal::RESERVE_NAME));
         }
         // Held to the end, because this LOCK replaces a present one.
         let locked = lock(&part.contents())?;

@@ -3,7 +3,7 @@
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member};
 use crate::support::command::{BINARY, Run as _, isolated};
-use crate::support::members::{is_refused, run, succeeds};
+use crate::support::members::{is_refused, run, succeeds, with_key};
 use crate::support::store::until;
 
 /// Returns a stopped member that has the value `later`, and `saved` in its file `backup.db`.
@@ -93,6 +93,38 @@ fn stop_rewrites_removed_files_unless_the_whole_folder_was_emptied() {
 }
 
 #[test]
+fn wiped_member_acknowledges_no_write_and_can_still_be_saved() {
+    block_on(async {
+        for wipe in ["rm -r data/member/*", "rm -r data"] {
+            let mut cluster = backed_up().await;
+            cluster.members[0].start();
+            cluster.wait_until_serving().await;
+            shell(&cluster.members[0], wipe);
+            let is_unhealthy = async || run(&cluster, "status").is_err();
+            until("status fails", is_unhealthy).await;
+            assert!(cluster.members[0].log().contains("the data directory is gone"));
+            run(&cluster, "put key lost --command-timeout=1s").unwrap_err();
+            let backup = cluster.members[0].folder.join("backup.db");
+            succeeds(&cluster, &format!("snapshot save {}", backup.display()));
+            assert!(cluster.members[0].terminate().success(), "{wipe}");
+            shell(&cluster.members[0], "test -z \"$(ls data/member)\"; restore data");
+            assert_eq!(value(&mut cluster).await, "later", "{wipe}");
+        }
+    });
+}
+
+#[test]
+fn member_writes_again_when_its_directory_is_moved_back() {
+    block_on(async {
+        let cluster = with_key(1).await;
+        shell(&cluster.members[0], "mv data away");
+        cluster.members[0].says("the data directory is gone", 0).await;
+        shell(&cluster.members[0], "mv away data");
+        until("a put succeeds", async || run(&cluster, "put key again").is_ok()).await;
+    });
+}
+
+#[test]
 #[ignore = "needs strace, and permission to trace"]
 fn stop_reports_no_corruption_if_its_check_is_slow() {
     block_on(async {
@@ -173,7 +205,7 @@ fn restore_for_another_user_fails_if_any_sync_does() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs root and strace"]
 fn files_of_roots_restore_and_recovery_go_to_the_service() {
     block_on(async {
         let cluster = backed_up().await;
@@ -183,7 +215,9 @@ fn files_of_roots_restore_and_recovery_go_to_the_service() {
             "mkdir -p data/member; chown 65534 data/member",
             "mkdir data disk; ln -s ../disk data/member; chown 65534 data disk",
         ] {
-            let commands = format!("restore data; {check}; \"$0\" recover data --new-cluster");
+            let ctrl_c = "strace -f -o /dev/null --inject=/sync:signal=INT:when=2+";
+            let recover = format!("{ctrl_c} \"$0\" recover data --new-cluster");
+            let commands = format!("restore data; {check}; {recover}");
             let script = format!("rm -rf data disk; {prepare}; {commands}; {check}");
             shell(&cluster.members[0], &script);
         }

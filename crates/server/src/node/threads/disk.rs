@@ -99,14 +99,14 @@ fn write<D: Disk>(
 ) -> io::Result<()> {
     let (mut stop, mut measure_at) = (false, Instant::now());
     let mut probe_at = Instant::now() + DISK_PROBE_INTERVAL;
+    let mut is_in_place = true;
     loop {
         if writer.has_changed_space() || Instant::now() >= measure_at {
             measure_at = Instant::now() + SPACE_INTERVAL;
-            let measured = writer.measure_space()?;
-            if let Input::DiskSpace(space) = &measured {
-                metrics.disk.free_bytes.set(space.free_bytes.try_into().unwrap_or(i64::MAX));
+            is_in_place = check_place(&writer, is_in_place);
+            if is_in_place {
+                measure(&mut writer, inbox, metrics)?;
             }
-            let _ = inbox.send(NodeEvent::Inputs(vec![measured]).into());
         }
         // A blocked write is retried after each request, because that may be a release.
         let first = match queue.recv_timeout(SPACE_INTERVAL) {
@@ -115,7 +115,7 @@ fn write<D: Disk>(
         };
         if first.is_some() {
             probe_at = Instant::now() + DISK_PROBE_INTERVAL;
-        } else if Instant::now() >= probe_at {
+        } else if is_in_place && Instant::now() >= probe_at {
             probe(&writer, inbox)?;
             probe_at = Instant::now() + DISK_PROBE_INTERVAL;
         }
@@ -130,7 +130,7 @@ fn write<D: Disk>(
                 Write::Stop => stop = true,
             }
         }
-        while writer.is_blocked() || writer.begin() {
+        while is_in_place && (writer.is_blocked() || writer.begin()) {
             metrics.stalls.disk.begin(Instant::now());
             let persisted = writer.finish()?;
             let has_written = persisted.is_some();
@@ -149,6 +149,34 @@ fn write<D: Disk>(
             return Ok(());
         }
     }
+}
+
+/// Returns whether the next start would find the log. While it would not, nothing is written or
+/// measured, so the member counts as stalled. An exit would be worse after a mistake: a supervisor
+/// would start an empty store, and the data in memory could not be saved.
+fn check_place<D: Disk>(writer: &DiskWriter<D>, was_in_place: bool) -> bool {
+    let checked = writer.check_place();
+    if let (Err(error), true) = (&checked, was_in_place) {
+        tracing::error!(
+            %error,
+            "the data directory is gone, so this member writes nothing more; restart it, but if \
+             it has the only copy of the data, run `raft-kv snapshot save` first"
+        );
+    }
+    checked.is_ok()
+}
+
+fn measure<D: Disk>(
+    writer: &mut DiskWriter<D>,
+    inbox: &NodeInbox,
+    metrics: &Metrics,
+) -> io::Result<()> {
+    let measured = writer.measure_space()?;
+    if let Input::DiskSpace(space) = &measured {
+        metrics.disk.free_bytes.set(space.free_bytes.try_into().unwrap_or(i64::MAX));
+    }
+    let _ = inbox.send(NodeEvent::Inputs(vec![measured]).into());
+    Ok(())
 }
 
 /// Writes to an idle disk, and reports how long that took.
