@@ -151,7 +151,7 @@ nextest() {
     for filter in "${filters[@]}"; do
         # Nextest itself only requires that one of them does.
         [ "${#filters[@]}" = 1 ] ||
-            [ -n "$("${program[@]}" list --cargo-quiet "${options[@]/#--no-capture/--no-pager}" --message-format oneline -E "$filter")" ] ||
+            [ -n "$("${program[@]}" list --cargo-quiet "${options[@]}" --message-format oneline -E "$filter")" ] ||
             { echo "no test matches $filter" && return 1; }
     done
     counting "test runs" ' *Summary .* ([0-9]+) tests? run' \

@@ -82,6 +82,13 @@ impl History {
         Ok(!self.names::<BaseName>().await?.is_empty())
     }
 
+    /// Returns the identity and the members that the newest base records; `None` if there is none,
+    /// or it cannot be read, as without its key.
+    pub async fn authors(&self) -> Option<(replica::Ancestry, Vec<replica::Member>)> {
+        let newest = self.names::<BaseName>().await.ok()?.pop()?;
+        Some(self.get_base(newest).await.ok()?.manifest.authors())
+    }
+
     /// Lists all objects.
     ///
     /// # Errors

@@ -8,7 +8,9 @@ use raft_kv_client::{Client, Code, Error, Txn};
 use crate::answer::{Answer, Format, Health};
 use crate::arguments::{Endpoint, Endpoints, HashKv};
 use crate::failure::Failure;
-use crate::observers::{Shared, report_of, require_one_cluster};
+use crate::observers::{
+    Found, Shared, report_of, require_one_cluster, require_same_identities, require_same_ids,
+};
 use crate::session::Session;
 use crate::stdio::print_error;
 
@@ -57,8 +59,8 @@ async fn health(session: &Session, endpoints: &[String]) -> Result<(), Failure> 
     for endpoint in endpoints {
         let (client, endpoint) = (session.client_of(endpoint)?, endpoint.clone());
         tasks.push(tokio::spawn(async move {
-            let Checked { problem, took, cluster } = check_health(&client).await;
-            let id = cluster.map(|id| (id, endpoint.clone()));
+            let Checked { problem, took, cluster, identity } = check_health(&client).await;
+            let id = cluster.map(|cluster| Found { cluster, identity, endpoint: endpoint.clone() });
             (Health { endpoint, took: go_values::format_duration(took), error: problem }, id)
         }));
     }
@@ -71,7 +73,7 @@ async fn health(session: &Session, endpoints: &[String]) -> Result<(), Failure> 
     session.print(Answer::Health(&list).render(session.style())?)?;
     let unhealthy: Vec<&Health> = list.iter().filter(|health| !health.error.is_empty()).collect();
     if unhealthy.is_empty() {
-        return crate::observers::require_same_ids(ids.into_iter());
+        return require_same_ids(ids.iter().cloned()).and_then(|()| require_same_identities(&ids));
     }
     if session.format == Format::Simple {
         for health in unhealthy {
@@ -92,19 +94,23 @@ struct Checked {
     took: Duration,
     /// The id of the cluster that served the read. For a relay, that is its source.
     cluster: Option<u64>,
+    /// See [`Found::identity`]; 0 for a relay.
+    identity: u64,
 }
 
 /// Checks the only endpoint of `client`.
 async fn check_health(client: &Client) -> Checked {
     let start = Instant::now();
-    let failed = |problem| Checked { problem, took: start.elapsed(), cluster: None };
+    let failed = |problem| Checked { problem, took: start.elapsed(), cluster: None, identity: 0 };
+    let mut own = (0, 0);
     // The member's own verdict comes first, because a read involves no disk, and names no cause.
     match report_of(client, false).await {
         Ok(Some(report)) => {
-            let own = report.members.iter().find(|member| member.id == report.member_id);
-            if let Some(own) = own.filter(|own| !own.ailment.is_empty()) {
-                return failed(own.cause.clone());
+            let verdict = report.members.iter().find(|member| member.id == report.member_id);
+            if let Some(verdict) = verdict.filter(|it| !it.ailment.is_empty()) {
+                return failed(verdict.cause.clone());
             }
+            own = (report.member_id, report.identity);
         }
         Err(error @ (Error::Unreachable { .. } | Error::Unavailable { .. })) => {
             return failed(error.to_string());
@@ -122,7 +128,13 @@ async fn check_health(client: &Client) -> Checked {
         }
         Err(error) => return failed(error.to_string()),
     };
-    Checked { problem: alarms(client).await, took, cluster: header.map(|it| it.cluster_id) }
+    let identity = if header.is_some_and(|it| it.member_id == own.0) { own.1 } else { 0 };
+    Checked {
+        problem: alarms(client).await,
+        took,
+        cluster: header.map(|it| it.cluster_id),
+        identity,
+    }
 }
 
 /// Describes the active alarms; empty if there is none.

@@ -1,6 +1,7 @@
 //! Reads etcdctl's environment variables, and finds those that have no effect here.
 
 use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
 
 use crate::failure::Failure;
 
@@ -21,6 +22,10 @@ pub(crate) const JWT: &str = "ETCDCTL_AUTH_JWT_TOKEN";
 pub(crate) const DISCOVERY_SRV: &str = "ETCDCTL_DISCOVERY_SRV";
 pub(crate) const DISCOVERY_SRV_NAME: &str = "ETCDCTL_DISCOVERY_SRV_NAME";
 pub(crate) const INSECURE_DISCOVERY: &str = "ETCDCTL_INSECURE_DISCOVERY";
+/// The archive for commands. Unlike `ETCD_BACKUP_URL`, it makes no server upload.
+pub const BACKUP_URL: &str = "RAFTKV_BACKUP_URL";
+/// The key file of that archive.
+pub const BACKUP_KEY_FILE: &str = "RAFTKV_BACKUP_KEY_FILE";
 
 /// Variables and values that ask for what this client does anyway.
 const DEFAULT_BEHAVIOR: [(&str, &str); 2] = [("ETCDCTL_API", "3"), ("ETCDCTL_DEBUG", "false")];
@@ -32,7 +37,7 @@ pub(crate) struct Environment(BTreeMap<String, String>);
 impl Environment {
     /// Reads the variables of this process.
     pub(crate) fn read() -> Environment {
-        let text = |value: std::ffi::OsString| value.to_string_lossy().into_owned();
+        let text = |value: OsString| value.to_string_lossy().into_owned();
         std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect()
     }
 
@@ -61,7 +66,7 @@ impl Environment {
             ENDPOINTS.contains(&name)
                 || [DIAL_TIMEOUT, COMMAND_TIMEOUT, WRITE_OUT, HEX].contains(&name)
                 || [CACERT, CERT, KEY, INSECURE_TRANSPORT, SKIP_TLS_VERIFY].contains(&name)
-                || [USER, PASSWORD, JWT].contains(&name)
+                || [USER, PASSWORD, JWT, BACKUP_URL, BACKUP_KEY_FILE].contains(&name)
                 || [DISCOVERY_SRV, DISCOVERY_SRV_NAME, INSECURE_DISCOVERY].contains(&name)
         };
         let is_default = |name: &str, value: &str| DEFAULT_BEHAVIOR.contains(&(name, value));
@@ -78,6 +83,12 @@ impl FromIterator<(String, String)> for Environment {
             all.into_iter().filter(|(name, value)| is_ours(name) && !value.is_empty()).collect(),
         )
     }
+}
+
+/// Returns the value of a flag unless that is empty, and otherwise that of a variable.
+pub fn or_variable<T: AsRef<OsStr>>(given: Option<T>, name: &str) -> Option<OsString> {
+    let given = given.map(|it| it.as_ref().to_owned()).into_iter();
+    given.chain(std::env::var_os(name)).find(|it| !it.is_empty())
 }
 
 /// Reads `true` and `false` in the spellings that Go accepts.

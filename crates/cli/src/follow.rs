@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Subcommand;
-use proto::follow::{Operation, RunRequestV2, RunResponse, State, StatusResponse};
+use proto::follow::{Operation, RunRequestV2, RunResponse, Standby, State, StatusResponse};
 use raft_kv_client::{Client, Code, Error};
 
 use crate::arguments::Global;
@@ -47,6 +47,24 @@ pub enum FollowCommand {
         #[arg(long, value_name = "URLS", value_delimiter = ',', requires_all = ["source_lost", "force"])]
         old_primary: Vec<String>,
     },
+    /// Make a standby an independent copy that accepts writes, while its source stays primary
+    Detach {
+        /// Only show what would happen
+        #[arg(long)]
+        dry_run: bool,
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Give up a promoted cluster's claim, so that it fences no other; lifts no fence
+    Withdraw {
+        /// Only show what would happen
+        #[arg(long)]
+        dry_run: bool,
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+    },
     /// Follow a cluster, after checking that it has all of this cluster's data
     Start {
         /// Client URLs of its members; by default the known ones
@@ -67,7 +85,8 @@ pub enum FollowCommand {
     },
     /// End all contact with the source, whatever the members' flags say
     Stop {
-        /// At a primary: the URLs of earlier primaries to stop watching; by default its old source
+        /// At a primary: the URLs of earlier primaries to stop watching, or of standbys to forget; by
+        /// default its old source
         #[arg(value_delimiter = ',')]
         urls: Vec<String>,
     },
@@ -126,6 +145,19 @@ pub fn follow(command: FollowCommand, global: &Global) -> ExitCode {
                 promote.is_forced = force;
                 run_confirmed(&client, promote, (dry_run, yes), question).await?
             }
+            FollowCommand::Detach { dry_run, yes } => {
+                run_confirmed(
+                    &client,
+                    request(Operation::Detach, &[]),
+                    (dry_run, yes),
+                    "Detach it?",
+                )
+                .await?
+            }
+            FollowCommand::Withdraw { dry_run, yes } => {
+                let withdraw = request(Operation::Withdraw, &[]);
+                run_confirmed(&client, withdraw, (dry_run, yes), "Withdraw its claim?").await?
+            }
             FollowCommand::Fence { yes } => fence(&client, yes).await?,
             FollowCommand::Unfence { yes } => unfence(&client, yes).await?,
         };
@@ -162,7 +194,8 @@ async fn run_confirmed(
 async fn fence(client: &Client, yes: bool) -> Result<String, Failure> {
     // Scripts for release 0.2.0 have no --yes.
     if !yes && require_terminal().is_ok() {
-        ask("The cluster will refuse all reads and writes. Fence it?")?;
+        let cluster = client.follow_status().await.map_err(explained)?.cluster_id;
+        ask(&format!("Cluster {cluster:x} will refuse all reads and writes. Fence it?"))?;
     }
     client.fence(0, false).await.map_err(explained)?;
     let revision = client.follow_status().await.map_err(explained)?.revision;
@@ -174,14 +207,22 @@ async fn unfence(client: &Client, yes: bool) -> Result<String, Failure> {
     if status.state() != State::Fenced {
         return Err(Failure::error("this cluster is not fenced"));
     }
+    // Another cluster may have used later revisions, and must not be taken for the newer one.
+    let is_promotion = status.session != 0 && status.fences != [0];
     if !yes {
         require_terminal()?;
+        if is_promotion {
+            let mut dry_run = request(Operation::PromoteWithoutSource, &[]);
+            dry_run.is_dry_run = true;
+            print_error(run(client, dry_run).await?);
+        } else if let Some(claim) = describe_claim(&status) {
+            print_error(claim);
+        }
         ask(
             "If another cluster has taken this one's place, both will accept writes. Is that one stopped?",
         )?;
     }
-    // Another cluster may have used later revisions, and must not be taken for the newer one.
-    if status.session != 0 && status.fences != [0] {
+    if is_promotion {
         let result = run(client, request(Operation::PromoteWithoutSource, &[])).await?;
         return Ok(format!("The cluster accepts writes again.\n{result}"));
     }
@@ -189,6 +230,16 @@ async fn unfence(client: &Client, yes: bool) -> Result<String, Failure> {
         client.fence(id, true).await.map_err(explained)?;
     }
     Ok("The cluster accepts writes again.".to_owned())
+}
+
+/// Names the clusters that a promoted cluster fences once it accepts writes.
+fn describe_claim(status: &StatusResponse) -> Option<String> {
+    let urls = status.source_urls.iter().cloned().chain(rival_urls(status));
+    let urls = Vec::from_iter(BTreeSet::from_iter(urls)).join(",").replace(char::is_control, " ");
+    (status.promoted_revision > 0).then(|| match status.source_cluster_id {
+        0 => format!("This cluster was promoted, so this fences any earlier primary at {urls}."),
+        id => format!("This cluster was promoted, so this fences cluster {id:x} and any earlier primary at {urls}."),
+    })
 }
 
 async fn run(client: &Client, request: RunRequestV2) -> Result<String, Failure> {
@@ -238,7 +289,11 @@ async fn status(session: &Session, client: &Client, is_json: bool) -> Result<(),
 }
 
 fn state(status: &StatusResponse) -> String {
-    status.state().as_str_name().to_lowercase()
+    match status.state() {
+        State::Primary if status.is_trial => "trial".to_owned(),
+        State::Primary if status.detached_revision > 0 => "detached".to_owned(),
+        state => state.as_str_name().to_lowercase(),
+    }
 }
 
 fn as_text(status: &StatusResponse) -> String {
@@ -268,9 +323,17 @@ fn as_text(status: &StatusResponse) -> String {
         let (revision, source) = (status.promoted_revision, status.source_cluster_id);
         lines.push(("promoted", format!("at revision {revision}, {how} cluster {source:x}")));
     }
+    if status.detached_revision > 0 {
+        lines.push(("detached", format!("at revision {}", status.detached_revision)));
+    }
+    lines.extend((status.history != 0).then(|| ("history", format!("{:016x}", status.history))));
+    let standby =
+        |it: &Standby| format!("cluster {:x} at {}", it.cluster_id, it.client_urls.join(","));
+    lines.extend(status.standbys.iter().map(|it| ("standby", standby(it))));
     if status.state() == State::Promoted && !status.rivals.is_empty() {
         lines.push(("watches", rival_urls(status).join(",")));
     }
+    lines.extend(status.warnings.iter().map(|it| ("warning", it.clone())));
     lines.extend(status.obstacles.iter().map(|it| ("obstacle", it.clone())));
     lines.extend((!status.next_step.is_empty()).then(|| ("next", status.next_step.clone())));
     // The texts quote the source's errors and URLs.
@@ -303,4 +366,11 @@ fn as_json(status: &StatusResponse) -> Object {
         .field("watched_urls", rival_urls(status))
         .field("is_source_unwatched", status.is_source_unwatched)
         .field("next_step", &status.next_step)
+        .field("history", format!("{:016x}", status.history))
+        .field("detached_revision", status.detached_revision)
+        .field(
+            "standby_urls",
+            Vec::from_iter(status.standbys.iter().flat_map(|it| it.client_urls.clone())),
+        )
+        .field("warnings", &status.warnings)
 }

@@ -86,6 +86,7 @@ pub use arguments::{Command, Global};
 pub use backup_now::backup_now;
 pub use backup_status::{backup_status, wants_json};
 pub use browse::browse;
+pub use environment::{BACKUP_KEY_FILE, BACKUP_URL, or_variable};
 pub use export::{Export, export};
 use failure::Failure;
 pub use file_report::{FileReport, report_on_file};

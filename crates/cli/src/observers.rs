@@ -86,15 +86,16 @@ pub(crate) async fn require_one_cluster(
     // The members' own ids come first, because they need no quorum.
     let first = if shared == Shared::Keys { Shared::Members } else { shared };
     let ids = cluster_ids(session, endpoints, first).await?;
+    require_same_identities(&ids)?;
     let result = require_same_ids(ids.iter().cloned());
     if result.is_ok() || shared != Shared::Keys {
         return result;
     }
-    let responding = Vec::from_iter(ids.iter().map(|(_, endpoint)| endpoint.clone()));
+    let responding = Vec::from_iter(ids.iter().map(|it| it.endpoint.clone()));
     let served = cluster_ids(session, &responding, Shared::Keys).await?;
     // An endpoint without a quorum keeps its own id.
     let of_keys =
-        |own: (u64, String)| served.iter().find(|it| it.1 == own.1).cloned().unwrap_or(own);
+        |own: Found| served.iter().find(|it| it.endpoint == own.endpoint).cloned().unwrap_or(own);
     require_same_ids(ids.into_iter().map(of_keys))
 }
 
@@ -103,18 +104,27 @@ async fn cluster_ids(
     session: &Session,
     endpoints: &[String],
     shared: Shared,
-) -> Result<Vec<(u64, String)>, Failure> {
+) -> Result<Vec<Found>, Failure> {
     let (mut calls, mut ids, limit) = (JoinSet::new(), Vec::new(), session.dial_timeout());
     for endpoint in endpoints.iter().filter(|_| endpoints.len() > 1) {
         let (client, endpoint) = (session.client_of(endpoint)?, endpoint.clone());
         let port = session.endpoint(&endpoint)?;
-        let id = ask_cluster_id(client, port, shared);
-        calls.spawn(async move { (timeout(limit, id).await, endpoint) });
+        calls.spawn(async move {
+            let id = timeout(limit, ask_cluster_id(client.clone(), port, shared)).await;
+            let mut identity = 0;
+            if matches!(id, Ok(Reply::Id(_))) && shared != Shared::Keys {
+                let report = timeout(limit, report_of(&client, false)).await;
+                identity = if let Ok(Ok(Some(report))) = report { report.identity } else { 0 };
+            }
+            (id, identity, endpoint)
+        });
     }
     let mut conflict = None;
-    for (result, endpoint) in calls.join_all().await {
+    for (result, identity, endpoint) in calls.join_all().await {
         match result {
-            Ok(Reply::Id(id)) => ids.extend(id.map(|id| (id, endpoint))),
+            Ok(Reply::Id(id)) => {
+                ids.extend(id.map(|cluster| Found { cluster, identity, endpoint }))
+            }
             _ if shared == Shared::Keys => {}
             Ok(Reply::Failed(Error::Refused {
                 code: Code::InvalidArgument | Code::Unauthenticated | Code::PermissionDenied,
@@ -137,12 +147,23 @@ async fn cluster_ids(
         }
     }
     match conflict.zip(ids.first()) {
-        Some(((endpoint, verb, cause), (_, accepting))) => Err(Failure::error(format!(
-            "{endpoint} {verb} a client that {accepting} accepts ({cause}), so they may belong to \
+        Some(((endpoint, verb, cause), Found { endpoint: accepting, .. })) => {
+            Err(Failure::error(format!(
+                "{endpoint} {verb} a client that {accepting} accepts ({cause}), so they may belong to \
              different clusters; correct --endpoints"
-        ))),
+            )))
+        }
         None => Ok(ids),
     }
+}
+
+/// The cluster at an endpoint.
+#[derive(Clone)]
+pub(crate) struct Found {
+    pub(crate) cluster: u64,
+    /// The identity that its first leader has drawn; 0 from etcd, and below feature level 20.
+    pub(crate) identity: u64,
+    pub(crate) endpoint: String,
 }
 
 /// The result of a request for an endpoint's cluster id.
@@ -186,8 +207,8 @@ fn warn_unchecked(endpoint: &str, detail: &str) {
 }
 
 /// Fails if these endpoints have different cluster ids.
-pub(crate) fn require_same_ids(ids: impl Iterator<Item = (u64, String)>) -> Result<(), Failure> {
-    let clusters = BTreeMap::from_iter(ids);
+pub(crate) fn require_same_ids(found: impl Iterator<Item = Found>) -> Result<(), Failure> {
+    let clusters = BTreeMap::from_iter(found.map(|it| (it.cluster, it.endpoint)));
     if clusters.len() <= 1 {
         return Ok(());
     }
@@ -195,6 +216,22 @@ pub(crate) fn require_same_ids(ids: impl Iterator<Item = (u64, String)>) -> Resu
         Vec::from_iter(clusters.iter().map(|(id, endpoint)| format!("{id:x} at {endpoint}")));
     Err(Failure::error(format!("the endpoints belong to different clusters: {}", found.join(", ")))
         .with_hint("Name only one. Members that were restored need the same --initial-cluster."))
+}
+
+/// Fails if endpoints with one cluster id belong to clusters that were founded or restored separately.
+pub(crate) fn require_same_identities(found: &[Found]) -> Result<(), Failure> {
+    let known = || found.iter().filter(|it| it.identity != 0);
+    let twin =
+        |one: &Found| known().find(|it| it.cluster == one.cluster && it.identity != one.identity);
+    let Some((one, other)) = known().find_map(|one| Some((one, twin(one)?))) else { return Ok(()) };
+    Err(Failure::error(format!(
+        "the endpoints belong to different clusters: {} and {} have the same cluster id, but separate data",
+        one.endpoint, other.endpoint
+    ))
+    .with_hint(
+        "Each was first started or restored alone, and --initial-cluster applies only then. Keep one, \
+         and start the others with an empty --data-dir and --join.",
+    ))
 }
 
 /// Returns the report of a client's endpoint; `None` from etcd or an older release.

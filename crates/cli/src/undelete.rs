@@ -60,10 +60,10 @@ pub struct Undelete {
     /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
-    /// Archive to read if the history is compacted [default: $ETCD_BACKUP_URL or the leader's]
+    /// Archive to read if the history is compacted [default: $ETCD_BACKUP_URL, $RAFTKV_BACKUP_URL or the leader's]
     #[arg(long, value_name = "URL", env = "ETCD_BACKUP_URL", hide_env = true)]
     backup_url: Option<String>,
-    /// File with the key of an encrypted archive [default: $ETCD_BACKUP_KEY_FILE]
+    /// File with the key of an encrypted archive [default: $ETCD_BACKUP_KEY_FILE or $RAFTKV_BACKUP_KEY_FILE]
     #[arg(long, value_name = "FILE", env = "ETCD_BACKUP_KEY_FILE", hide_env = true)]
     backup_key_file: Option<OsString>,
     /// Read this history of the archive, and not the cluster's own history (see `backup list`)
@@ -177,7 +177,8 @@ impl Undelete {
             }
         };
         let (url, history) = self.archive(session, client).await?;
-        let key_file = self.backup_key_file.clone().filter(|it| !it.is_empty()).map(PathBuf::from);
+        let key_file = crate::or_variable(self.backup_key_file.as_ref(), crate::BACKUP_KEY_FILE)
+            .map(PathBuf::from);
         let query = ArchiveQuery { url, key_file, history, at, range: self.range() };
         let ArchivedKeys { revision, second, kvs } =
             read_archive(query).await.map_err(Failure::error)?;
@@ -202,7 +203,8 @@ impl Undelete {
         session: &Session,
         client: &Client,
     ) -> Result<(String, String), Failure> {
-        let given = self.backup_url.clone().filter(|url| !url.is_empty());
+        let given = crate::or_variable(self.backup_url.as_ref(), crate::BACKUP_URL)
+            .map(|it| it.to_string_lossy().into_owned());
         if let (Some(url), Some(history)) = (&given, &self.history) {
             return Ok((url.clone(), history.clone()));
         }

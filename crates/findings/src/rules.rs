@@ -40,6 +40,7 @@ impl Findings {
             findings.check_following(member);
             findings.check_certificates(member);
         }
+        findings.check_standbys(survey);
         findings.compare_settings(survey);
         findings.note_level(survey);
         findings
@@ -212,6 +213,33 @@ impl Findings {
         for cause in status.obstacles.iter().map(String::as_str).chain(of_state) {
             let remedy = "Run `raft-kv follow status`, which names the next step";
             self.add("following", Some(member), cause, remedy);
+        }
+        for warning in &status.warnings {
+            let note = format!("Check your clients, because {warning}");
+            if !self.notes.contains(&note) {
+                self.notes.push(note);
+            }
+        }
+    }
+
+    fn check_standbys(&mut self, survey: &Survey) {
+        // A standby may have reported to a member that is missing here, which is a problem itself.
+        if survey.members.iter().any(|it| it.part.following.is_none()) {
+            return;
+        }
+        for standby in survey
+            .standbys()
+            .iter()
+            .filter(|it| it.silent_milliseconds > FOLLOW_LAG_MILLISECONDS_MAX)
+        {
+            let cause =
+                format!("the standby {:x} has not followed for over a minute", standby.cluster_id);
+            let urls = Some(standby.client_urls.join(",")).filter(|it| !it.is_empty());
+            let remedy = format!(
+                "Run `raft-kv follow status` there. If it is gone for good, run `raft-kv follow stop {}` here",
+                urls.as_deref().unwrap_or("URLS")
+            );
+            self.add("standby_silent", None, &cause, &remedy);
         }
     }
 

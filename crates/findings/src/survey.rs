@@ -31,6 +31,15 @@ pub struct Member {
 }
 
 impl Survey {
+    /// Returns the cluster's standbys, each as the member sees it that has had its last report.
+    pub fn standbys(&self) -> Vec<&proto::follow::Standby> {
+        let statuses = self.members.iter().filter_map(|it| it.part.following.as_ref());
+        let mut all = Vec::from_iter(statuses.flat_map(|it| &it.standbys));
+        all.sort_by_key(|it| (it.cluster_id, it.silent_milliseconds));
+        all.dedup_by_key(|it| it.cluster_id);
+        all
+    }
+
     /// Pairs each member in the responding member's list with its part.
     pub fn of(response: &GatherResponse) -> Survey {
         let (health, parts) = (response.health.clone().unwrap_or_default(), &response.members);

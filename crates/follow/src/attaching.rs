@@ -1,41 +1,32 @@
-//! The commands that choose the source, stop following, and turn relaying on or off.
+//! The commands that choose the source.
 
 use crate::comparison::compare;
 use crate::copy::require_copyable;
+use crate::dialling::require_trusted;
 use crate::download::Download;
 use crate::error::Error;
-use crate::host::{Connection, Host, Progress, State, commit, current, report, urls};
+use crate::host::{Connection, Host, Kind, first_attempt, urls};
+use crate::observed::{ancestry_of, generation_of};
 use crate::positions::Reading;
-use crate::promotion::first_attempt;
-use crate::rivals;
-use crate::source::{Kind, Source};
-use crate::status::{CANNOT_RELAY, STEP_WHEN_BROKEN, wants_relay};
-use crate::succession::generation_of;
+use crate::source::Source;
+use crate::state::{Progress, State, commit, current, report};
+use crate::status::STEP_WHEN_BROKEN;
 use crate::verification::verify_with;
-use proto::follow::{Operation, RunRequestV2};
-use wire::checkpoint::following::Phase;
+use proto::follow::{Operation, RunRequestV2, StatusResponse};
+use replica::Auth;
 use wire::log::follow_change::Step;
 use wire::log::follow_report::Finding;
 use wire::log::{Attach, Start};
 
-const ACCEPTS_WRITES: &str = "this cluster accepts writes; run `raft-kv follow fence` first";
-const IS_PROMOTING: &str = "a promotion is in progress; retry in a few seconds";
-const DOES_NOT_FOLLOW: &str = "this cluster does not follow another";
-
 /// Follows the cluster at the request's URLs or the known ones, if that has all of this cluster's data.
 pub(crate) async fn start(
     host: &impl Host,
+    state: State,
     request: &RunRequestV2,
     progress: Progress<'_>,
 ) -> Result<String, Error> {
-    let state = current(host).await?;
     let (following, revision) = (state.following(), state.store.revision().0);
     let is_unused = following.is_unused(&state.store, &state.cluster.auth);
-    match following.phase() {
-        Phase::Primary if !is_unused => return Err(Error::obstacle(ACCEPTS_WRITES)),
-        Phase::Promoting | Phase::TakingOver => return Err(Error::obstacle(IS_PROMOTING)),
-        Phase::Primary | Phase::Following | Phase::Fenced => {}
-    }
     let source = match find(host, &state, request).await {
         // The flags are newer if the members were restarted with another source.
         Err(error) if request.urls.is_empty() && !following.urls.is_empty() => {
@@ -45,7 +36,7 @@ pub(crate) async fn start(
     };
     let follows = format!("Following cluster {:x}.", source.cluster);
     let mut step = step(host, &state, &source, request).await?;
-    if following.follows() && following.source == source.cluster && following.difference.is_empty()
+    if following.follows() && following.source == source.cluster && following.difference().is_none()
     {
         step.attach = None;
         if !step.urls.is_empty() {
@@ -131,13 +122,11 @@ async fn end_stop<H: Host>(
 }
 
 /// Discards this cluster's keys, and copies the cluster at the request's URLs or the known ones.
-pub(crate) async fn restart(host: &impl Host, request: &RunRequestV2) -> Result<String, Error> {
-    let state = current(host).await?;
-    match state.following().phase() {
-        Phase::Primary => return Err(Error::obstacle(ACCEPTS_WRITES)),
-        Phase::Promoting | Phase::TakingOver => return Err(Error::obstacle(IS_PROMOTING)),
-        Phase::Following | Phase::Fenced => {}
-    }
+pub(crate) async fn restart(
+    host: &impl Host,
+    state: State,
+    request: &RunRequestV2,
+) -> Result<String, Error> {
     let source = find(host, &state, request).await?;
     let is_given_up = |id: &u64| state.following().has_given_up(*id);
     if !source.followers_fences().await?.iter().all(is_given_up) {
@@ -172,18 +161,6 @@ async fn find<H: Host>(
     Source::first_of(host, urls, 0, &|source| source.require(0)).await
 }
 
-/// Fails unless this member may log in at the URLs that a command names.
-pub(crate) fn require_trusted(host: &impl Host, urls: &[String]) -> Result<(), Error> {
-    let is_new = |url: &String| !host.urls().contains(url);
-    if !host.settings().may_log_in_anywhere && urls.iter().any(is_new) {
-        return Err(Error::obstacle(
-            "this cluster has no users, so any client could direct the password of --follow-user to \
-             its own server; set --follow-cacert, or put the URLs into --follow",
-        ));
-    }
-    Ok(())
-}
-
 /// Returns the step that follows a source from this cluster's revision on.
 async fn step(
     host: &impl Host,
@@ -191,16 +168,14 @@ async fn step(
     source: &Source<impl Connection>,
     request: &RunRequestV2,
 ) -> Result<Start, Error> {
-    let generation = match source.kind {
-        Kind::RaftKv => generation_of(&source.follow_status().await?),
-        Kind::Etcd | Kind::OldRaftKv => 0,
-    };
+    let status = status_of(source).await?;
     let (revision, first_attempt) = (state.store.revision().0, first_attempt(host)?);
     Ok(Start {
         session: state.following().session,
         urls: request.urls.clone(),
         attach: Some(Attach { source: source.cluster, revision, first_attempt }),
-        generation,
+        generation: status.as_ref().map_or(0, generation_of),
+        ancestry: status.and_then(|it| state.adoptable(&ancestry_of(&it))),
         ..Start::default()
     })
 }
@@ -225,10 +200,10 @@ async fn require_contained<H: Host>(
         Err(Error::Difference(text)) => return Err(Error::Difference(format!("{text}. {ACTION}"))),
         compared => compared?.kept.is_some(),
     };
-    // In a gap, keys that the source never had look like keys that it has deleted. After a restore of
-    // this cluster, equal revision numbers may stand for other writes.
-    let was_restored = state.cluster.auth.has_new_history_since(&snapshot.auth);
-    if has_gap && (was_restored || !is_successor(host, source, state).await?) {
+    // In a gap, keys that the source never had look like keys that it has deleted.
+    let descends =
+        |it: StatusResponse| descends_from(state, host.cluster_id(), &it, &snapshot.auth);
+    if has_gap && !status_of(source).await?.is_some_and(descends) {
         return Err(Error::Obstacle(format!(
             "the source has compacted past revision {revision}, so it cannot show that it has all of \
              this cluster's writes. {ACTION}"
@@ -237,59 +212,26 @@ async fn require_contained<H: Host>(
     Ok(())
 }
 
-/// Returns whether the source was promoted with all of this cluster's revisions: from this cluster,
-/// or from this cluster's source.
-async fn is_successor(
-    host: &impl Host,
-    source: &Source<impl Connection>,
-    state: &State,
-) -> Result<bool, Error> {
+async fn status_of(source: &Source<impl Connection>) -> Result<Option<StatusResponse>, Error> {
+    if source.kind == Kind::RaftKv { source.follow_status().await.map(Some) } else { Ok(None) }
+}
+
+/// Returns whether the source with this status and these users has all of this cluster's revisions.
+fn descends_from(state: &State, own_id: u64, status: &StatusResponse, users: &Auth) -> bool {
+    let (following, revision, theirs) =
+        (state.following(), state.store.revision().0, ancestry_of(status));
     // After a difference, equal revision numbers may stand for other writes.
-    if source.kind != Kind::RaftKv || !state.following().difference.is_empty() {
-        return Ok(false);
+    if following.difference().is_some() {
+        return false;
     }
-    let (status, revision) = (source.follow_status().await?, state.store.revision().0);
-    if status.source_cluster_id == host.cluster_id() {
-        // A lower revision is that of a restore, after which this cluster may have accepted writes.
-        return Ok(status.promoted_revision == revision);
+    if state.has_identity() && theirs.has_ancestors() {
+        return theirs.includes(state.cluster.ancestry.id(), revision);
     }
-    Ok(status.source_cluster_id == state.following().source && status.promoted_revision >= revision)
-}
-
-/// Ends all contact with the source, or with the rivals at the request's URLs.
-pub(crate) async fn stop(host: &impl Host, request: &RunRequestV2) -> Result<String, Error> {
-    let state = current(host).await?;
-    let following = state.following();
-    let refusal = match following.phase() {
-        _ if following.counterpart() == 0 && following.rivals.is_empty() => DOES_NOT_FOLLOW,
-        Phase::Promoting | Phase::TakingOver => IS_PROMOTING,
-        Phase::Primary => return rivals::forget(host, &request.urls).await,
-        _ if !request.urls.is_empty() => "only a primary watches URLs; leave them out",
-        Phase::Following if wants_relay(host, &state) => {
-            "this cluster relays its clients; run `raft-kv follow relay off` first"
+    // Without identities, it must have been promoted from this cluster or from this cluster's source,
+    // and neither may have been restored since.
+    !state.cluster.auth.has_new_history_since(users)
+        && match status.source_cluster_id {
+            id if id == own_id => status.promoted_revision == revision,
+            id => id == following.source && status.promoted_revision >= revision,
         }
-        Phase::Following | Phase::Fenced => {
-            commit(host, Step::Stop(true)).await?;
-            let text = "Stopped following. The cluster keeps its data, and accepts no writes; \
-                        `raft-kv follow start` continues.";
-            return Ok(text.to_owned());
-        }
-    };
-    Err(Error::obstacle(refusal))
-}
-
-/// Turns relaying on or off at all members, whatever their flags say.
-pub(crate) async fn set_relay(host: &impl Host, relays: bool) -> Result<String, Error> {
-    let state = current(host).await?;
-    let result = match relays {
-        _ if !state.following().follows() => Err(DOES_NOT_FOLLOW),
-        true if state.following().is_stopped => {
-            Err("following is stopped; run `raft-kv follow start`")
-        }
-        true if !host.settings().can_relay => Err(CANNOT_RELAY),
-        true => Ok("All members relay their clients to the source."),
-        false => Ok("The members serve reads from their copy, and refuse writes."),
-    };
-    let text = result.map_err(Error::obstacle)?;
-    commit(host, Step::Relay(relays)).await.map(|()| text.to_owned())
 }

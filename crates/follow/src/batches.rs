@@ -1,7 +1,7 @@
 //! Collects the source's versions into entries.
 
 use crate::error::Error;
-use crate::host::{Member, commit};
+use crate::state::{Member, commit};
 use bytes::Bytes;
 use store::Version;
 use wire::log::follow_change::Step;

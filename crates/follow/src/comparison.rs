@@ -4,7 +4,7 @@
 //! revision only the resulting keys are compared, and after it every change.
 
 use crate::error::Error;
-use crate::host::{Progress, State};
+use crate::state::{Progress, State};
 use bytes::Bytes;
 use hash64::Hasher;
 use snapshot::{Reader, Source};
@@ -50,7 +50,8 @@ pub(crate) async fn compare(
     state: &State,
     progress: Progress<'_>,
 ) -> Result<Compared, Error> {
-    let (store, partial, compacted) = (&state.store, state.following().partial, snapshot.compacted);
+    let (store, partial, compacted) =
+        (&state.store, state.following().partial(), snapshot.compacted);
     let revision = store.revision().0;
     if partial.and_then(|it| it.snapshot_compacted).is_some_and(|earlier| earlier > compacted) {
         return Err(Error::obstacle("the source has compacted less than when the copy began"));

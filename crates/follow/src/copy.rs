@@ -7,10 +7,11 @@ use crate::batches::{Batch, copied};
 use crate::comparison::{Absent, Compared, KeySet, compare};
 use crate::download::Download;
 use crate::error::Error;
-use crate::host::{Host, Member, Progress, State};
+use crate::host::Host;
 use crate::positions::{Reading, require_protection, users_show_restore};
 use crate::settings;
 use crate::source::Source;
+use crate::state::{Member, Progress, State};
 use hash64::Hasher;
 use replica::Auth;
 use snapshot::Reader;
@@ -41,7 +42,7 @@ pub(crate) async fn copy<H: Host>(
     let is_restored = bump_revision > revision
         || users_show_restore(&snapshot.auth, &state)
         || Reading::take(source).await?.shows_restore(&state);
-    let whole_revision = state.following().partial.map_or(revision, |it| it.whole_revision);
+    let whole_revision = state.following().partial().map_or(revision, |it| it.whole_revision);
     if whole_revision > 0 && is_restored {
         require_no_loss(&state, kept.as_mut(), &snapshot.auth).await?;
     } else if let Some(kept) = kept.as_mut().filter(|_| whole_revision > 0) {
@@ -99,7 +100,7 @@ fn store_id(state: &State) -> u64 {
     Hasher::new(following.discarded_at)
         .word(following.source)
         .word(state.store.revision().0.cast_unsigned())
-        .word(following.partial.map_or(u64::MAX, |it| it.next_sub_revision))
+        .word(following.partial().map_or(u64::MAX, |it| it.next_sub_revision))
         .finish()
 }
 
@@ -161,7 +162,7 @@ async fn delete_absent(
     mod_revision: i64,
 ) -> Result<(), Error> {
     let state = member.state();
-    let last = state.following().partial.filter(|_| state.store.revision().0 == mod_revision);
+    let last = state.following().partial().filter(|_| state.store.revision().0 == mod_revision);
     let mut sub_revision = last.map_or(0, |partial| partial.next_sub_revision);
     let mut absent = Absent::new(&mut kept, state.store, 0);
     while let Some(KeyValue { key, .. }) = absent.next().await {

@@ -1,18 +1,21 @@
 //! Finds a member of the source among the URLs.
 
 use crate::error::{Cause, Error};
-use crate::host::{Connection, Host, urls};
-use crate::source::{CALL_TIMEOUT, Kind, Source, implemented, probe, timed_out};
+use crate::host::{Connection, Host, Kind, urls};
+use crate::observed::{ancestry_of, is_standby, standby};
+use crate::source::{CALL_TIMEOUT, Source, implemented, probe, timed_out};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use proto::etcdserverpb::RangeResponse;
-use proto::follow::{State, StatusResponse};
 use std::time::Duration;
 use tokio::time::timeout;
 use tonic::Status;
 
 /// The time after which the next URL is tried beside one that has not responded.
 const NEXT_URL_DELAY: Duration = Duration::from_millis(500);
+
+pub(crate) const NO_URLS: &str =
+    "this member has no --follow; give all members the same, or run `raft-kv follow start URLS`";
 
 /// Decides whether a source that has responded is the wanted one.
 type Check<'a, C> = dyn Fn(&Source<C>) -> Result<(), Error> + 'a;
@@ -66,8 +69,8 @@ impl<C: Connection> Source<C> {
         let identified = async {
             let connection =
                 timeout(CALL_TIMEOUT, host.connect(url)).await.map_err(timed_out)??;
-            let mut source =
-                Source { connection, kind: Kind::RaftKv, cluster: 0, is_standby: false };
+            let (kind, ancestry) = (Kind::RaftKv, Default::default());
+            let mut source = Source { connection, kind, cluster: 0, is_standby: false, ancestry };
             source.identify().await.map(|()| source)
         };
         let source = identified.await.map_err(|it| Error::of_source(it).at(url))?;
@@ -82,6 +85,7 @@ impl<C: Connection> Source<C> {
     async fn identify(&mut self) -> Result<(), Status> {
         if let Some(status) = implemented(self.status_call().await)? {
             (self.cluster, self.is_standby) = (status.cluster_id, is_standby(&status));
+            self.ancestry = ancestry_of(&status);
         } else {
             let progress = self.call::<()>("/raftkv.members.v1.Members/Progress", ()).await;
             self.kind = implemented(progress)?.map_or(Kind::Etcd, |()| Kind::OldRaftKv);
@@ -106,24 +110,29 @@ impl<C: Connection> Source<C> {
     /// [`Cause::Replaced`] or [`Cause::Standby`].
     pub fn require(&self, cluster: u64) -> Result<(), Error> {
         self.require_id(cluster)?;
+        if self.ancestry.is_trial() {
+            return Err(Error::Source(Cause::Replaced, "it is a trial restore".to_owned()));
+        }
         if self.is_standby { Err(standby()) } else { Ok(()) }
     }
 }
 
-/// Returns whether a status is that of a cluster which follows another.
-pub(crate) fn is_standby(status: &StatusResponse) -> bool {
-    ![State::Primary, State::Promoted, State::Fenced].map(i32::from).contains(&status.state)
-}
-
-/// Returns the reason why such a cluster is no source.
-pub(crate) fn standby() -> Error {
-    Error::Source(Cause::Standby, "it follows another cluster itself".to_owned())
+/// Fails unless this member may log in at the URLs that a command names.
+pub(crate) fn require_trusted(host: &impl Host, urls: &[String]) -> Result<(), Error> {
+    let is_new = |url: &String| !host.urls().contains(url);
+    if !host.settings().may_log_in_anywhere && urls.iter().any(is_new) {
+        return Err(Error::obstacle(
+            "this cluster has no users, so any client could direct the password of --follow-user to \
+             its own server; set --follow-cacert, or put the URLs into --follow",
+        ));
+    }
+    Ok(())
 }
 
 /// Returns one error for all URLs, which is the same in any order of the attempts.
 fn joined(failures: &[Error]) -> Error {
     let Some(cause) = failures.iter().filter_map(Error::cause).max() else {
-        return Error::Source(Cause::NoResponse, crate::status::NO_URLS.to_owned());
+        return Error::Source(Cause::NoResponse, NO_URLS.to_owned());
     };
     let mut texts: Vec<_> = failures.iter().map(Error::to_string).collect();
     texts.sort();

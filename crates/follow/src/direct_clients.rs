@@ -4,10 +4,11 @@
 //! etcd lists no clients, so a promotion looks for puts and renewals, and asks all members through the
 //! log whether they have relayed them. A client that only reads or watches goes unnoticed.
 
+use crate::catching_up::catch_up_with;
 use crate::error::Error;
-use crate::host::{Connection, Host, Member, Progress, State, commit};
-use crate::operations::catch_up_with;
-use crate::source::{CALL_TIMEOUT, Kind, Source};
+use crate::host::{Connection, Host, Kind};
+use crate::source::{CALL_TIMEOUT, Source};
+use crate::state::{Member, Progress, State, commit};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hash64::Hasher;
 use proto::etcdserverpb as pb;
@@ -132,20 +133,23 @@ async fn unexplained<T>(
         return Ok(suspects);
     }
     commit(member, Step::Ask(Hashes { hashes: suspects.keys().copied().collect() })).await?;
-    let is_explained = |state: &State| state.following().unexplained.is_empty();
+    let is_explained = |state: &State| asked(state).is_empty();
     if timeout(ANSWER_TIMEOUT, member.until(is_explained)).await.is_ok() {
         return Ok(BTreeMap::new());
     }
-    let cluster = member.state().cluster;
-    suspects.retain(|hash, _| cluster.following.unexplained.contains(hash));
+    let left = asked(&member.state()).to_vec();
+    suspects.retain(|hash, _| left.contains(hash));
     commit(member, Step::Ask(Hashes::default())).await.map(|()| suspects)
+}
+
+fn asked(state: &State) -> &[u64] {
+    state.following().standby().map_or(&[], |it| &it.unexplained)
 }
 
 /// Claims the suspects that this member has relayed.
 pub(crate) async fn explain(host: &impl Host) -> Infallible {
     let relayed = |state: &State| {
-        let asked = state.following().unexplained.iter().copied();
-        asked.filter(|hash| host.has_relayed(*hash)).collect::<Vec<_>>()
+        asked(state).iter().copied().filter(|hash| host.has_relayed(*hash)).collect::<Vec<_>>()
     };
     loop {
         let hashes = relayed(&host.until(|state| !relayed(state).is_empty()).await);

@@ -1,8 +1,9 @@
 //! Downloads a snapshot of the source into a temporary file. Its format needs random access.
 
 use crate::error::Error;
-use crate::host::{Connection, Host, Progress, Scratch as _, Stream};
+use crate::host::{Connection, Host, Scratch as _, Stream};
 use crate::source::{Source, decode, timed_out};
+use crate::state::Progress;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use proto::etcdserverpb::SnapshotResponse;

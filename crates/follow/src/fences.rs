@@ -1,18 +1,22 @@
 //! The leader's care for promotions that nobody completes, and for the fences that they have left.
 
 use crate::error::Error;
-use crate::host::{Connection, Host, Member, State, commit};
-use crate::promotion::CUTOVER_TIMEOUT;
+use crate::host::{Connection, Host};
 use crate::source::Source;
+use crate::state::{Member, State, commit};
+use replica::Stage;
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
-use wire::checkpoint::following::Phase;
 use wire::log::follow_change::Step;
 
+/// The time after which a cutover is undone.
+pub(crate) const CUTOVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time between two looks at the source's fences. One that timed out may arrive at any time.
 pub(crate) const FENCE_PAUSE: Duration = Duration::from_secs(1);
+/// The pause after a denied login, each of which costs the other cluster a password check.
+pub(crate) const DENIED_PAUSE: Duration = Duration::from_secs(5);
 
 pub(crate) async fn tend(host: &impl Host) -> Infallible {
     tokio::select! {
@@ -25,13 +29,13 @@ pub(crate) async fn tend(host: &impl Host) -> Infallible {
 /// Gives up a promotion that takes too long, and completes one without the source.
 async fn finish_promotions(member: &impl Member) -> Infallible {
     loop {
-        let is_open = |phase| matches!(phase, Phase::Promoting | Phase::TakingOver);
-        let cluster = member.until(|state| is_open(state.following().phase())).await.cluster;
+        let is_open = |stage: Stage| stage != Stage::Following;
+        let cluster = member.until(|it| it.following().stage().is_some_and(is_open)).await.cluster;
         let step = match cluster.following.standing_attempt() {
             None => Step::TakeOver(true),
             Some(attempt) => {
                 let ended = member.until(|it| {
-                    it.following().phase() != Phase::Promoting
+                    it.following().stage() != Some(Stage::Promoting)
                         || it.following().standing_attempt() != Some(attempt)
                 });
                 if timeout(CUTOVER_TIMEOUT, ended).await.is_ok() {

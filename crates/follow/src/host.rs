@@ -2,44 +2,13 @@
 
 use crate::comparison::Absent;
 use crate::error::Error;
-use crate::source::Kind;
+use crate::state::{Member, State};
 use bytes::Bytes;
-use prost::Message;
-use replica::{ClusterState, FeatureLevel, Following, RequestKind};
+use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
-use store::View;
 use tonic::Status;
 use wire::checkpoint::RequestSizes;
-use wire::log::follow_change::Step;
-use wire::log::follow_report::Finding;
-use wire::log::{FollowChange, FollowReport};
-
-/// The replicated state, as far as a member has applied it.
-#[derive(Clone, Debug)]
-pub struct State {
-    /// Everything outside the store.
-    pub cluster: Arc<ClusterState>,
-    /// The store, with its partial copy if it holds one.
-    pub store: View,
-}
-
-/// A member of the following cluster.
-pub trait Member {
-    /// Returns its state.
-    fn state(&self) -> State;
-
-    /// Waits for a state in which the condition holds.
-    async fn until(&self, holds: impl Fn(&State) -> bool) -> State;
-
-    /// Waits until its state has every entry that was committed before the call.
-    async fn catch_up(&self) -> Result<(), Status>;
-
-    /// Commits a request of the member itself, and waits until its state shows that. Returns false if
-    /// the entry was void. After an error it may still be committed.
-    async fn propose(&self, kind: RequestKind, request: Bytes) -> Result<bool, Status>;
-}
 
 /// A member that knows where the source is.
 pub trait Host: Member {
@@ -110,6 +79,10 @@ pub struct Contact {
     pub source_kind: Option<Kind>,
     /// The client URLs that the source advertises.
     pub source_client_urls: Vec<String>,
+    /// Whether the source has users, and lists its members to a client that has not logged in.
+    pub has_open_member_list: bool,
+    /// For each listed standby, the time since its last report to this member.
+    pub silence_of_standbys: BTreeMap<u64, Duration>,
     /// After a promotion: the obstacles that the last looks at earlier primaries have found.
     pub of_rivals: Vec<String>,
     /// Whether this member has a leader.
@@ -118,6 +91,17 @@ pub struct Contact {
     pub leader_lacks_source: bool,
     /// The name of another connected member that has not reported that.
     pub peer_with_source: Option<String>,
+}
+
+/// The program that the source runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// etcd. Its fence is a CORRUPT alarm.
+    Etcd,
+    /// Raft-KV.
+    RaftKv,
+    /// A release of Raft-KV without a fence. Its leases expire in spite of an alarm.
+    OldRaftKv,
 }
 
 /// A connection that calls the source as root. A fenced Raft-KV still serves its reads.
@@ -158,31 +142,6 @@ pub trait Scratch: snapshot::Source {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 }
 
-/// Takes the current step of long work, and its bytes done and in all; both 0 if it has no size.
-pub type Progress<'a> = &'a dyn Fn(&'static str, u64, u64);
-
-impl State {
-    /// Returns the state of following.
-    pub fn following(&self) -> &Following {
-        &self.cluster.following
-    }
-
-    /// Returns whether the store equals the source at this revision or a later one.
-    pub fn has_reached(&self, revision: i64) -> bool {
-        self.following().partial.is_none() && self.store.revision().0 >= revision
-    }
-
-    /// Returns whether all members support the steps of a switchover.
-    pub fn can_switch_over(&self) -> bool {
-        self.cluster.feature_level >= FeatureLevel::SWITCHOVER
-    }
-
-    /// Returns the client URLs that this cluster's members advertise.
-    pub(crate) fn client_urls(&self) -> Vec<String> {
-        self.cluster.members.all.iter().flat_map(|it| it.client_urls.iter().cloned()).collect()
-    }
-}
-
 /// Returns the URLs of the source: those of the last command or switchover, then those of the flag.
 pub(crate) fn urls(host: &impl Host) -> Vec<String> {
     let mut urls = host.state().following().urls.clone();
@@ -191,25 +150,20 @@ pub(crate) fn urls(host: &impl Host) -> Vec<String> {
     urls
 }
 
-/// Returns the state with every entry that was committed before the call.
-pub(crate) async fn current(member: &impl Member) -> Result<State, Error> {
-    member.catch_up().await.map_err(Error::of_own)?;
-    Ok(member.state())
+/// Returns whether the cluster follows another, or is about to because of this member's flags.
+pub(crate) fn needs_source(host: &impl Host, state: &State) -> bool {
+    let following = state.following();
+    following.follows()
+        || !host.urls().is_empty() && following.is_unused(&state.store, &state.cluster.auth)
 }
 
-/// Commits a step. Returns false if it was void.
-pub(crate) async fn propose(member: &impl Member, step: Step) -> Result<bool, Status> {
-    let kind = Following::kind_of(&step);
-    member.propose(kind, FollowChange { step: Some(step) }.encode_to_vec().into()).await
+/// Returns whether a command, or else this member's flag, has turned relaying on.
+pub(crate) fn wants_relay(host: &impl Host, state: &State) -> bool {
+    state.following().relays.unwrap_or(host.settings().relays)
 }
 
-/// Commits a step, which must not be void.
-pub(crate) async fn commit(member: &impl Member, step: Step) -> Result<(), Error> {
-    let is_applied = propose(member, step).await.map_err(Error::of_own)?;
-    if is_applied { Ok(()) } else { Err(Error::Superseded) }
-}
-
-/// Commits a finding of a session.
-pub(crate) async fn report(member: &impl Member, session: u64, it: Finding) -> Result<(), Error> {
-    commit(member, Step::Report(FollowReport { session, finding: Some(it) })).await
+/// Returns a random number from which the ids of attempts can count. None of them is 0.
+pub(crate) fn first_attempt(host: &impl Host) -> Result<u64, Error> {
+    let secret = host.secret().map_err(Error::obstacle)?;
+    Ok(secret.iter().fold(0, |number: u64, byte| number << 8 | u64::from(*byte)) >> 2 | 1 << 61)
 }

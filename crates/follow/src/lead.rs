@@ -3,13 +3,13 @@
 use crate::copy::copy;
 use crate::error::Error;
 use crate::events::Events;
-use crate::host::{Host, Progress, State, commit, current, report};
+use crate::host::{Host, Kind, first_attempt, needs_source};
 use crate::positions::Reading;
 use crate::sampling::sample;
 use crate::settings::{self, poll, poll_users, refresh_users};
-use crate::source::{Kind, Source};
+use crate::source::Source;
 use crate::spool::Spool;
-use crate::status::needs_source;
+use crate::state::{Progress, State, commit, current, report};
 use crate::{direct_clients, fences, rivals, succession};
 use std::convert::Infallible;
 use std::time::Duration;
@@ -62,7 +62,7 @@ struct Attempts {
 
 fn is_due(host: &impl Host, state: &State) -> bool {
     let following = state.following();
-    needs_source(host, state) && following.difference.is_empty() && !following.is_stopped
+    needs_source(host, state) && following.difference().is_none() && !following.is_stopped
 }
 
 async fn follow(host: &impl Host, progress: Progress<'_>) -> Infallible {
@@ -94,7 +94,7 @@ async fn note_failure(host: &impl Host, session: u64, error: Error) {
     let finding = match error {
         Error::Difference(difference) => Finding::Difference(difference),
         Error::Obstacle(obstacle) | Error::Source(_, obstacle)
-            if obstacle != cluster.following.obstacle =>
+            if Some(&obstacle) != cluster.following.obstacle.as_ref() =>
         {
             Finding::Obstacle(obstacle)
         }
@@ -120,7 +120,7 @@ async fn session<H: Host>(
     source.require(following.source)?;
     let revision = source.revision_from(own).await?;
     let reading = Reading::take(&source).await?;
-    let first_attempt = crate::promotion::first_attempt(host)?;
+    let first_attempt = first_attempt(host)?;
     let attach = Step::Attach(Attach { source: source.cluster, revision: 0, first_attempt });
     commit(host, if following.source == 0 { attach } else { Step::EndSession(following.session) })
         .await?;
@@ -131,7 +131,7 @@ async fn session<H: Host>(
     // Events would continue on another history, and the next position would erase the sign.
     let needs_copy = attempts.needs_copy
         || reading.shows_restore(&host.state())
-        || cluster.following.partial.is_some()
+        || cluster.following.partial().is_some()
         || revision - own > EVENTS_BEHIND_MAX;
     // From a revision that the store has by then. At a compacted one, old releases of etcd lose events.
     let watch = source.watch(if needs_copy { revision } else { own }).await?;
@@ -189,7 +189,7 @@ async fn stay_current<H: Host>(
         if doubts_users {
             refresh_users(host, source, session).await?;
         }
-        if !host.state().following().obstacle.is_empty() {
+        if host.state().following().obstacle.is_some() {
             rehearse(host, source, session).await?;
             report(host, session, Finding::Obstacle(String::new())).await?;
         }

@@ -4,13 +4,18 @@
 //! calls of etcd's API, and proposes each step as an entry; [`replica::Following`] has the rules by
 //! which members apply them. Any member may [`operate`], and all of them run [`guard`].
 //!
+//! The decisions are pure functions of this cluster's state and the other's status: `permits` for
+//! commands, `claims` for rivals, and `takeover::decision` for a lost source.
+//!
 //! # What always holds
 //!
 //! - Readers see the store only as the source had it at some revision.
 //! - A key that the source lacks after a compacted gap is saved before it is deleted or replaced.
 //! - This cluster accepts writes only after the source is fenced and its last revision is applied here,
 //!   unless an operator says that the source is lost.
-//! - Of two clusters that reach each other, the one with the lower generation is soon fenced.
+//! - Only a promotion's claim fences a cluster. Of two that reach each other and claim one place, the
+//!   one with the lower generation is soon fenced.
+//! - No claim concerns a detached cluster or a trial restore, and these have none.
 //! - A fence is lifted only after an entry has given up its attempt.
 //! - A relayed write is repeated only if the source has refused it.
 //!
@@ -23,8 +28,11 @@
 
 mod attaching;
 mod batches;
+mod catching_up;
+mod claims;
 mod comparison;
 mod copy;
+mod detaching;
 mod dialling;
 mod direct_clients;
 mod download;
@@ -34,16 +42,22 @@ mod fences;
 mod host;
 mod lead;
 mod limits;
+mod observed;
 mod operations;
+mod permits;
 mod positions;
 mod promotion;
 mod relay;
+mod rival_list;
 mod rivals;
 mod sampling;
 mod settings;
 mod source;
 mod spool;
+mod standbys;
+mod state;
 mod status;
+mod stopping;
 mod succession;
 mod takeover;
 mod verification;
@@ -51,13 +65,14 @@ mod verification;
 pub use comparison::Absent;
 pub use direct_clients::{key_hash, lease_hash};
 pub use error::{Cause, Error, refusal};
-pub use host::{
-    Connection, Contact, Host, Member, Piece, Progress, Scratch, Settings, State, Stream,
-};
+pub use host::{Connection, Contact, Host, Kind, Piece, Scratch, Settings, Stream};
 pub use lead::{guard, lead};
+pub use limits::OPEN_MEMBER_LIST;
 pub use operations::operate;
 pub use promotion::CUTTING_OVER;
 pub use relay::relay;
-pub use source::{Kind, Source};
+pub use source::Source;
+pub use standbys::serve_report;
+pub use state::{Member, Progress, State};
 pub use status::{CANNOT_RELAY, STALE_LAG, status};
 pub use succession::serve_fence;

@@ -2,7 +2,8 @@
 //! promotion. While it relays, the source's limits apply.
 
 use crate::error::Error;
-use crate::host::{Host, State};
+use crate::host::Host;
+use crate::state::State;
 use bytes::Bytes;
 use store::Range;
 
@@ -14,8 +15,10 @@ const ENVELOPE_BYTES: u64 = 1024;
 /// Fails if a relayed request or a copied value exceeds this member's limits.
 pub(crate) async fn refuse_lower_limits(host: &impl Host) -> Result<(), Error> {
     let (state, own) = (host.state(), host.settings().limits);
-    let (relayed, stored) =
-        (state.following().relayed.unwrap_or_default(), longest_put(state).await);
+    let (relayed, stored) = (
+        state.following().standby().and_then(|it| it.relayed).unwrap_or_default(),
+        longest_put(state).await,
+    );
     let bytes = relayed.bytes.max(if stored > own.bytes { stored + ENVELOPE_BYTES } else { 0 });
     let limits =
         [("max-txn-ops", relayed.txn_ops, own.txn_ops), ("max-request-bytes", bytes, own.bytes)];
@@ -46,12 +49,22 @@ async fn longest_put(State { store, .. }: State) -> u64 {
     }
 }
 
-/// Returns a sentence to append to a result if the source has been compacted, and this cluster would
-/// not compact by itself.
-pub(crate) fn compaction_warning(host: &impl Host) -> &'static str {
-    if host.settings().compacts || host.state().store.compacted() <= 0 {
-        return "";
-    }
-    "\nWarning: the source has been compacted, but this cluster has no --auto-compaction-retention. \
-     Set it, unless a client compacts, as Kubernetes does; otherwise the history fills the store."
+/// The warning for [`Contact::has_open_member_list`](crate::Contact::has_open_member_list).
+pub const OPEN_MEMBER_LIST: &str = "the source lists its members without a login, but this cluster does \
+    not, like etcd 3.7. Patroni up to 4.1.0 asks for that list before it logs in, so upgrade such clients \
+    before they use this cluster";
+
+/// Returns the lines to append to the result of a promotion.
+pub(crate) fn warnings(host: &impl Host) -> String {
+    const COMPACTION: &str = "the source has been compacted, but this cluster has no \
+        --auto-compaction-retention. Set it, unless a client compacts, as Kubernetes does; otherwise the \
+        history fills the store";
+    let all = [
+        (!host.settings().compacts && host.state().store.compacted() > 0, COMPACTION),
+        (host.contact().has_open_member_list, OPEN_MEMBER_LIST),
+    ];
+    all.iter()
+        .filter(|(applies, _)| *applies)
+        .map(|(_, text)| format!("\nWarning: {text}."))
+        .collect()
 }

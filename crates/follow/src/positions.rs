@@ -1,19 +1,21 @@
-//! Recognizes a restore of the source by the position of its Raft log, and by its auth revision.
+//! Recognizes a restore of the source.
 //!
 //! Once a restored source has compacted the revisions that it has reused, its keys no longer show the
-//! restore. Its log does:
+//! restore. From feature level 20 on, its history then lacks the one that was copied. Copies of disks,
+//! earlier releases and etcd show a restore only in their logs and their auth revisions:
 //!
 //! - Raft-KV has another leader's mark at the recorded index, also after a wipe or a start from stale
-//!   copies. If it has no mark there, its term decides, which a restore sets to the Unix time in
-//!   milliseconds.
+//!   copies. If it has neither a mark there nor an identity, its term decides, which a restore sets to
+//!   the Unix time in milliseconds.
 //! - etcd begins a new log, so its term falls, or it has too few entries for its revisions.
 
 use crate::error::Error;
-use crate::host::{Connection, Member, State, commit};
-use crate::source::{Kind, Source, implemented};
+use crate::host::{Connection, Kind};
+use crate::source::{Source, implemented};
+use crate::state::{Member, State, commit};
 use proto::etcdserverpb::{ResponseHeader, StatusResponse};
 use proto::follow::Mark;
-use replica::Auth;
+use replica::{Ancestry, Auth};
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -35,24 +37,25 @@ pub(crate) struct Reading {
     revision_min: i64,
     /// The newest marks of a Raft-KV, oldest first.
     marks: Vec<Mark>,
+    ancestry: Ancestry,
 }
 
 impl Reading {
     pub(crate) async fn take(source: &Source<impl Connection>) -> Result<Reading, Error> {
-        let ((index, marks), revision_min) = match source.kind {
+        let ((index, marks, ancestry), revision_min) = match source.kind {
             Kind::RaftKv => (source.marks().await?, 0),
             Kind::Etcd | Kind::OldRaftKv => {
                 let status = source.call("/etcdserverpb.Maintenance/Status", ()).await;
                 let StatusResponse { header, raft_index, .. } =
                     implemented(status).map_err(Error::of_source)?.unwrap_or_default();
-                ((raft_index, Vec::new()), header.unwrap_or_default().revision)
+                ((raft_index, Vec::new(), Ancestry::default()), header.unwrap_or_default().revision)
             }
         };
         // After the index, so that the revision includes all entries up to it.
         let ResponseHeader { raft_term: term, revision, .. } = source.header().await?;
         let mark = marks.last().map_or(0, |mark| mark.number);
-        let position = SourcePosition { term, index, revision, mark };
-        Ok(Reading { kind: source.kind, position, revision_min, marks })
+        let position = SourcePosition { term, index, revision, mark, history: ancestry.id() };
+        Ok(Reading { kind: source.kind, position, revision_min, marks, ancestry })
     }
 
     /// Returns whether the source was restored after the position in a state from before the reading.
@@ -60,18 +63,22 @@ impl Reading {
         // Without a recorded position, the log must still have an entry for each later revision.
         let (term, revision) = (self.position.term, state.store.revision().0);
         let unknown = SourcePosition { term, revision, ..SourcePosition::default() };
-        !self.continues(state.following().source_position.unwrap_or(unknown))
+        !self.continues(state.following().source_position.unwrap_or(unknown), revision)
     }
 
     /// Records the position, unless only the index has changed, as it does at each poll of etcd.
     pub(crate) async fn record(&self, member: &impl Member, session: u64) -> Result<(), Error> {
-        let (state, position) = (member.state(), Some(self.position));
-        let brief = |it: SourcePosition| (it.term, it.mark, it.revision);
+        let state = member.state();
+        let ancestry = state.adoptable(&self.ancestry);
+        let history = ancestry.as_ref().map_or(0, |it| it.id);
+        let position = Some(SourcePosition { history, ..self.position });
+        let brief = |it: SourcePosition| (it.term, it.mark, it.revision, it.history);
         let is_due = state.can_switch_over()
             && state.following().source_position.map(brief) != position.map(brief);
         drop(state);
         if is_due {
-            commit(member, Step::NotePosition(NotePosition { session, position })).await?;
+            commit(member, Step::NotePosition(NotePosition { session, position, ancestry }))
+                .await?;
         }
         Ok(())
     }
@@ -89,16 +96,22 @@ impl Reading {
             sleep(READING_PAUSE).await;
             let next = Reading::take(source).await?;
             // Behind a proxy, a session may outlast a restore. The next session must still find it.
-            if !next.continues(self.position) {
+            if !next.continues(self.position, self.position.revision) {
                 return Err(Error::Superseded);
             }
             self = next;
         }
     }
 
-    fn continues(&self, earlier: SourcePosition) -> bool {
+    /// Returns whether the source has kept an earlier position, and the revisions up to `copied`.
+    fn continues(&self, earlier: SourcePosition, copied: i64) -> bool {
         let SourcePosition { term, index, revision, .. } = self.position;
-        let terms_max = if self.kind == Kind::Etcd { u64::MAX } else { ELECTED_TERMS_MAX };
+        let has_identity = earlier.history != 0;
+        if has_identity && !self.ancestry.includes(earlier.history, copied) {
+            return false;
+        }
+        let terms_max =
+            if has_identity || self.kind == Kind::Etcd { u64::MAX } else { ELECTED_TERMS_MAX };
         let is_same_log = match self.marks.iter().rfind(|mark| mark.index <= earlier.index) {
             Some(mark) if earlier.mark != 0 => mark.number == earlier.mark,
             _ => term.checked_sub(earlier.term).is_some_and(|terms| terms <= terms_max),
@@ -123,7 +136,7 @@ pub(crate) fn users_show_restore(users: &Auth, state: &State) -> bool {
 
 /// Fails if the users of a restored source would turn off the authentication of a whole copy.
 pub(crate) fn require_protection(state: &State, is_enabled_there: bool) -> Result<(), Error> {
-    let has_had_copy = state.following().partial.is_none_or(|it| it.whole_revision > 0);
+    let has_had_copy = state.following().partial().is_none_or(|it| it.whole_revision > 0);
     if has_had_copy && state.cluster.auth.is_enabled() && !is_enabled_there {
         return Err(Error::obstacle(
             "the restored source has no authentication; enable it there. To turn it off here too, \

@@ -1,14 +1,16 @@
 //! A planned promotion: checks, then the cutover, during which the source refuses writes.
 
+use crate::catching_up::{catch_up_with, connect};
+use crate::claims::Own;
 use crate::direct_clients::refuse_direct_clients;
 use crate::error::Error;
-use crate::fences::lift_given_up;
-use crate::host::{Connection, Host, Member, Progress, commit, current};
-use crate::limits::{compaction_warning, refuse_lower_limits};
-use crate::operations::{catch_up_with, connect_following};
-use crate::source::{Kind, Source};
+use crate::fences::{CUTOVER_TIMEOUT, lift_given_up};
+use crate::host::{Connection, Host, Kind};
+use crate::limits::{refuse_lower_limits, warnings};
+use crate::source::Source;
+use crate::state::{Member, Progress, commit, current};
 use crate::verification::verify_with;
-use crate::{rivals, settings};
+use crate::{rival_list, settings};
 use bytes::Bytes;
 use proto::etcdserverpb::AlarmType;
 use proto::follow::{RunRequestV2, State};
@@ -20,8 +22,6 @@ use wire::log::{BeginPromotion, CopiedSettings, Promote};
 
 /// The step from which a promotion should not be dropped, because writes would wait for the leader.
 pub const CUTTING_OVER: &str = "cutting over";
-/// The time after which a cutover is undone.
-pub(crate) const CUTOVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The lag with which a cutover may begin.
 const LAG_MAX: Duration = Duration::from_millis(500);
 /// Up to this number, all leases are read again during the cutover. Beyond it only new ones are.
@@ -32,19 +32,14 @@ const ABORTS_MAX: usize = 5;
 const REVERSAL_TIMEOUT: Duration = Duration::from_secs(5);
 const REVERSAL_POLL: Duration = Duration::from_millis(20);
 
-/// Returns a random number from which the ids of attempts can count. None of them is 0.
-pub(crate) fn first_attempt(host: &impl Host) -> Result<u64, Error> {
-    let secret = host.secret().map_err(Error::obstacle)?;
-    Ok(secret.iter().fold(0, |number: u64, byte| number << 8 | u64::from(*byte)) >> 2 | 1 << 61)
-}
-
 /// Fences the source and takes over from it, and describes the result.
 pub(crate) async fn promote<H: Host>(
     host: &H,
+    state: crate::state::State,
     request: &RunRequestV2,
     progress: Progress<'_>,
 ) -> Result<String, Error> {
-    let source = connect_following(host).await?;
+    let source = connect(host, state).await?;
     progress("checking both clusters", 0, 0);
     check(host, &source).await?;
     if !request.is_forced {
@@ -67,12 +62,13 @@ pub(crate) async fn promote<H: Host>(
             users = settings::encode_users(host, &auth)?;
         }
     }
-    rivals::copy(host, &source, following.session).await?;
+    rival_list::copy(host, &source, following.session).await?;
     let revision = catch_up_with(host, &source, LAG_MAX).await?.store.revision().0;
-    let warning = compaction_warning(host);
+    let warning = warnings(host);
     if request.is_dry_run {
+        let claim = Own::of(host).describe_claim(source.cluster);
         return Ok(format!(
-            "Ready for promotion at revision {revision}. Nothing was changed.{warning}"
+            "Ready for promotion at revision {revision}. Nothing was changed.\n{claim}{warning}"
         ));
     }
     progress(CUTTING_OVER, 0, 0);
@@ -85,7 +81,7 @@ pub(crate) async fn promote<H: Host>(
         undo(host, &source, attempt, &cause).await?;
     }
     let (revision, milliseconds) =
-        (host.state().following().promoted_at, began.elapsed().as_millis());
+        (host.state().following().promoted_at(), began.elapsed().as_millis());
     info!(revision, milliseconds, "this cluster was promoted, and accepts writes");
     let reversal = timeout(REVERSAL_TIMEOUT, reversal(&source)).await.ok().flatten();
     let reversal = reversal.unwrap_or_else(|| fenced_advice(source.kind).to_owned());

@@ -1,7 +1,7 @@
 //! Decides where a client's request is executed while the source still decides.
 
 use crate::error::Error;
-use crate::host::{Member, State, commit};
+use crate::state::{Member, State, commit};
 use proto::texts;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};

@@ -1,92 +1,35 @@
-//! The *rivals* of a primary: the clusters that it watches, because they may accept writes beside it.
-//!
-//! They are its old source, and a replicated list. That has each primary that was lost, the clusters
-//! that were promoted from a rival, and the URLs that an operator names at a restored cluster. Standbys
-//! copy the list, so it outlasts switchovers.
+//! Watches the rivals of a primary, and carries out the verdicts of `claims`. Every member does this
+//! work, because the leader may be the one that lacks the link.
 
-mod stopping;
-
-pub(crate) use stopping::{forget, stop_command};
-
-use crate::dialling::is_standby;
+use crate::claims::{Expected, Own, Verdict, comes_after, is_old_source};
 use crate::error::{Cause, Error};
-use crate::fences::FENCE_PAUSE;
-use crate::host::{Connection, Host, State, commit, report, urls};
-use crate::source::{Kind, Source};
-use crate::succession::{DENIED_PAUSE, look_at};
+use crate::fences::{DENIED_PAUSE, FENCE_PAUSE};
+use crate::host::{Connection, Host, Kind};
+use crate::observed::{ancestry_of, is_open, is_standby};
+use crate::rival_list::remember;
+use crate::source::Source;
+use crate::state::{Member, State, commit, current, report};
+use crate::stopping::stop_command;
 use proto::follow::StatusResponse;
 use replica::Following;
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use tasks::join_few;
 use tokio::time::sleep;
 use tracing::warn;
 use wire::checkpoint::Rival;
-use wire::log::SetRivals;
+use wire::log::StepDown;
 use wire::log::follow_change::Step;
 use wire::log::follow_report::Finding;
 
-/// The length of the list from which a new rival replaces the oldest.
-const RIVALS_MAX: usize = 32;
 /// The standbys through which a rival's primary is traced.
 const HOPS_MAX: usize = 4;
-/// The id of a named rival whose address a new cluster has taken. No cluster has it.
-pub(crate) const GONE: u64 = u64::MAX;
-
-/// Returns whether this is the cluster from which this one was promoted.
-pub(crate) fn is_old_source(following: &Following, rival: &Rival) -> bool {
-    rival.cluster != 0 && rival.cluster == following.source
-}
-
-fn is_known(following: &Following, cluster: u64) -> bool {
-    following.source == cluster || following.rivals.iter().any(|it| it.cluster == cluster)
-}
-
-/// Returns whether the cluster with this status was promoted after one of these clusters.
-fn comes_after(status: &StatusResponse, is_it: impl Fn(u64) -> bool) -> bool {
-    let earlier = status.rivals.iter().map(|it| it.cluster_id).chain([status.source_cluster_id]);
-    earlier.filter(|id| ![0, GONE].contains(id)).any(is_it)
-}
-
-/// Returns whether the cluster with this status knows this one as an earlier primary.
-pub(crate) fn is_watched_by(host: &impl Host, status: &StatusResponse) -> bool {
-    let own = host.state().client_urls();
-    comes_after(status, |id| id == host.cluster_id())
-        || status.rivals.iter().flat_map(|it| &it.client_urls).any(|url| own.contains(url))
-}
-
-/// Returns the old source if it should be watched. It may have no URLs, because only `--follow` names
-/// them until the feature level allows the list.
-fn old_source(host: &impl Host, following: &Following) -> Option<Rival> {
-    let (cluster, common_revision) = (following.source, following.promoted_at);
-    (following.is_primary() && cluster != 0 && !following.is_stopped).then(|| {
-        // A restart may have removed or changed `--follow`, so only an operator drops a URL.
-        let stored = following.rivals.iter().filter(|it| is_old_source(following, it));
-        let mut urls = BTreeSet::from_iter(urls(host));
-        urls.extend(stored.flat_map(|it| it.urls.clone()));
-        Rival { cluster, urls: Vec::from_iter(urls), common_revision }
-    })
-}
-
-fn watched(host: &impl Host, following: &Following) -> Vec<Rival> {
-    if !following.is_primary() {
-        return Vec::new();
-    }
-    let old_source = old_source(host, following).filter(|it| !it.urls.is_empty());
-    let others = following.rivals.iter().filter(|it| !is_old_source(following, it));
-    old_source.into_iter().chain(others.cloned()).collect()
-}
-
-/// Returns whether a lost source should be watched, but has no known URL.
-pub(crate) fn is_source_unwatched(host: &impl Host, following: &Following) -> bool {
-    following.was_source_lost && old_source(host, following).is_some_and(|it| it.urls.is_empty())
-}
 
 /// Watches all rivals while this cluster is primary.
 pub(crate) async fn watch_all(host: &impl Host) -> Infallible {
     // A higher feature level restarts the watches, which then store their rivals.
     let work = |state: &State| {
-        (state.following().session, watched(host, state.following()), state.can_switch_over())
+        let rivals = state.following().is_primary().then(|| Own::new(host, state).watched());
+        (state.following().session, rivals.unwrap_or_default(), state.can_switch_over())
     };
     loop {
         let current = work(&host.until(|state| !work(state).1.is_empty()).await);
@@ -104,15 +47,21 @@ pub(crate) async fn watch_all(host: &impl Host) -> Infallible {
 async fn watch(host: &impl Host, (number, rival): (usize, &Rival), session: u64) -> Infallible {
     let mut connections = 0;
     loop {
-        let following = &host.state().cluster.following;
-        if following.was_source_lost && !following.rivals.contains(rival) {
+        let own = Own::of(host);
+        if own.following.was_source_lost() && !own.following.rivals.contains(rival) {
             remember(host, rival.clone(), session).await;
         }
         let is_rival = |source: &Source<_>| match source.require_id(rival.cluster) {
             // The machines may have become another cluster, which is harmless or watched itself.
-            Err(_) if source.is_standby || is_known(following, source.cluster) => {
+            Err(_)
+                if source.is_standby
+                    || own.knows(source.cluster)
+                    || own.is_apart_from(&source.ancestry) =>
+            {
                 Err(Error::Source(Cause::Harmless, "it is a standby or a known cluster".to_owned()))
             }
+            // A restore may give the replaced history another cluster id.
+            Err(_) if own.has_replaced(&source.ancestry) => Ok(()),
             checked => checked,
         };
         connections += 1;
@@ -127,14 +76,150 @@ async fn watch(host: &impl Host, (number, rival): (usize, &Rival), session: u64)
             }
         }
         .await;
-        let is_replaced = matches!(error.cause(), Some(Cause::Standby | Cause::Harmless))
-            && is_old_source(following, rival);
-        if is_replaced && !host.state().following().obstacle.is_empty() {
-            let _ = report(host, session, Finding::Obstacle(String::new())).await;
+        if matches!(error.cause(), Some(Cause::Standby | Cause::Harmless)) {
+            let _ = forget_its_writes(host, rival, session).await;
         }
-        host.note_rival(number, failure_to_fence(following, rival, &error));
+        host.note_rival(number, failure_to_fence(&own.following, rival, &error));
         sleep(if error.is_denial() { DENIED_PAUSE } else { FENCE_PAUSE }).await;
     }
+}
+
+/// Keeps one primary among this cluster and a rival. Returns an obstacle that lasts until the next look.
+async fn look_at(
+    host: &impl Host,
+    source: &Source<impl Connection>,
+    rival: &Rival,
+    session: u64,
+) -> Result<Option<String>, Error> {
+    if source.kind != Kind::RaftKv {
+        if source.fences().await?.is_empty() {
+            let id = still_primary(host, session).await?.fence_id();
+            warn!("the old source accepts writes; fencing it");
+            source.fence(id, false).await?;
+        }
+        return note_its_writes(host, (source.cluster, source.revision().await?), rival, session)
+            .await;
+    }
+    let (status, verdict) = confirmed_verdict(host, source, rival, session).await?;
+    let has_yielded =
+        verdict == Verdict::Standby || status.successor_cluster_id == host.cluster_id();
+    if Expected::of(rival.cluster) == Expected::Named && has_yielded {
+        // From now on its generation counts, because it may be promoted again.
+        remember(host, Rival { cluster: source.cluster, ..rival.clone() }, session).await;
+    }
+    let cluster = source.cluster;
+    match verdict {
+        Verdict::Standby | Verdict::Apart => {
+            forget_its_writes(host, rival, session).await?;
+            let is_traced = verdict == Verdict::Standby;
+            return Ok(if is_traced {
+                trace_primary(host, rival, &status, session).await
+            } else {
+                None
+            });
+        }
+        Verdict::Unused => {
+            remember(host, Rival { cluster: Expected::Gone.stored(), ..rival.clone() }, session)
+                .await;
+            return Ok(None);
+        }
+        Verdict::Yield(step) => return step_down(host, step).await.map(|()| None),
+        Verdict::Suspended => return Ok(Some(suspended(cluster))),
+        Verdict::Fence(request) => {
+            if is_open(&status) {
+                warn!(
+                    cluster = format_args!("{cluster:x}"),
+                    "an older cluster accepts writes; fencing it"
+                );
+            }
+            source.request_fence(request).await?;
+        }
+        Verdict::Settled => {}
+    }
+    let third_primary = trace_primary(host, rival, &status, session).await;
+    Ok(third_primary.or(note_its_writes(host, (cluster, status.revision), rival, session).await?))
+}
+
+/// Judges a rival. A verdict that fences rests on states that both quorums have confirmed.
+async fn confirmed_verdict(
+    host: &impl Host,
+    source: &Source<impl Connection>,
+    rival: &Rival,
+    session: u64,
+) -> Result<(StatusResponse, Verdict), Error> {
+    let mut status = source.follow_status().await?;
+    let mut verdict = Own::of(host).judge(rival, &status);
+    if matches!(verdict, Verdict::Fence(_) | Verdict::Yield(_)) {
+        // The status of a member without a quorum may be outdated.
+        source.revision().await?;
+        status = source.follow_status().await?;
+        verdict = still_primary(host, session).await?.judge(rival, &status);
+    }
+    Ok((status, verdict))
+}
+
+/// Returns the current state, unless this cluster has been fenced so that the other can take over.
+async fn still_primary(host: &impl Host, session: u64) -> Result<Own, Error> {
+    let own = Own::new(host, &current(host).await?);
+    let is_same = own.following.is_primary() && own.following.session == session;
+    is_same.then_some(own).ok_or(Error::Superseded)
+}
+
+async fn step_down(member: &impl Member, step: StepDown) -> Result<(), Error> {
+    let successor = step.successor.unwrap_or_default().cluster;
+    let can_record = member.state().can_switch_over();
+    commit(member, if can_record { Step::StepDown(step) } else { Step::Fence(step.fence) }).await?;
+    warn!(
+        successor = format_args!("{successor:x}"),
+        "a newer cluster accepts writes, so this one is fenced; see `raft-kv follow status`"
+    );
+    Ok(())
+}
+
+/// Reports the writes of a fenced rival with this id and revision that this cluster lacks.
+async fn note_its_writes(
+    member: &impl Member,
+    (cluster, revision): (u64, i64),
+    rival: &Rival,
+    session: u64,
+) -> Result<Option<String>, Error> {
+    let (following, common) = (&member.state().cluster.following, rival.common_revision);
+    let recovery = format!(
+        "Move its clients here. Then run `raft-kv follow restart` there, or stop or wipe it and run {} here",
+        stop_command(following, rival)
+    );
+    // Only the old source's obstacle is replicated, so that it outlasts the link.
+    if revision > common && !is_old_source(following, rival) {
+        return Ok(Some(format!(
+            "cluster {cluster:x} is fenced, and may have writes that this cluster lacks. {recovery}"
+        )));
+    }
+    if revision > common && following.obstacle.is_none() {
+        let text = format!(
+            "the old source has writes that this cluster lacks, after revision {common}, and is \
+             fenced. {recovery}"
+        );
+        warn!("{text}");
+        report(member, session, Finding::Obstacle(text)).await?;
+    }
+    Ok(None)
+}
+
+/// Ends that report about an old source whose writes are gone, or no longer concern this cluster.
+async fn forget_its_writes(member: &impl Member, rival: &Rival, session: u64) -> Result<(), Error> {
+    let following = &member.state().cluster.following;
+    if is_old_source(following, rival) && following.obstacle.is_some() {
+        report(member, session, Finding::Obstacle(String::new())).await?;
+    }
+    Ok(())
+}
+
+fn suspended(cluster: u64) -> String {
+    format!(
+        "cluster {cluster:x} was promoted after this one, and fences this one if its own fence is lifted. \
+         If that was a rehearsal, run `raft-kv follow restart` or `raft-kv follow withdraw` there. If it \
+         has the better data, run `raft-kv follow unfence` there"
+    )
 }
 
 /// Returns the obstacle for a failed look. Silence is none, because a rival may be gone for ever.
@@ -146,10 +231,9 @@ fn failure_to_fence(following: &Following, rival: &Rival, error: &Error) -> Opti
         Cause::NoResponse | Cause::Harmless | Cause::Standby => false,
     };
     may_serve.then(|| {
-        let error = if rival.cluster == GONE {
-            "it is a new cluster".to_owned()
-        } else {
-            error.to_string()
+        let error = match Expected::of(rival.cluster) {
+            Expected::Gone => "it is a new cluster".to_owned(),
+            Expected::Named | Expected::Cluster(_) => error.to_string(),
         };
         format!(
             "a server at an earlier primary's address may accept writes, and cannot be fenced: \
@@ -162,14 +246,14 @@ fn failure_to_fence(following: &Following, rival: &Rival, error: &Error) -> Opti
 
 /// Finds the primary that a rival follows or has stepped down for. If that was promoted after a known
 /// cluster, it becomes a rival too. Otherwise it may be unrelated, so this returns an obstacle.
-pub(crate) async fn trace_primary(
+async fn trace_primary(
     host: &impl Host,
     rival: &Rival,
     status: &StatusResponse,
     session: u64,
 ) -> Option<String> {
-    let following = &host.state().cluster.following;
-    let is_related = |id: u64| id == host.cluster_id() || is_known(following, id);
+    let own = Own::of(host);
+    let is_related = |id: u64| id == own.cluster || own.knows(id);
     let (mut status, mut cluster) = (status.clone(), 0);
     for _ in 0..HOPS_MAX {
         cluster = if is_standby(&status) {
@@ -186,6 +270,9 @@ pub(crate) async fn trace_primary(
             next.follow_status().await
         };
         let Ok(next) = found.await else { break };
+        if own.is_apart_from(&ancestry_of(&next)) {
+            return None;
+        }
         if !is_standby(&next) && next.successor_cluster_id == 0 {
             if comes_after(&next, is_related) {
                 warn!(cluster = format_args!("{cluster:x}"), "another cluster was promoted too");
@@ -198,56 +285,6 @@ pub(crate) async fn trace_primary(
     Some(format!(
         "an earlier primary has given way to cluster {cluster:x}, which may accept writes too. Run \
          `raft-kv follow fence` at one of the two. If that cluster is unrelated or gone, run {} here",
-        stop_command(following, rival)
+        stop_command(&own.following, rival)
     ))
-}
-
-/// Adds a rival to the list, in place of its outdated entries. The next look repeats a failed attempt.
-pub(crate) async fn remember(host: &impl Host, rival: Rival, session: u64) {
-    let following = &host.state().cluster.following;
-    let mut rivals = following.rivals.clone();
-    rivals.retain(|it| match it.cluster {
-        0 => it.urls != rival.urls,
-        cluster if cluster != rival.cluster => true,
-        _ => it.common_revision == rival.common_revision && !is_old_source(following, it),
-    });
-    if !rivals.contains(&rival) {
-        rivals.drain(..rivals.len().saturating_sub(RIVALS_MAX - 1));
-        rivals.push(rival);
-    }
-    let _ = set(host, rivals, session).await;
-}
-
-/// Makes the list that of the source.
-pub(crate) async fn copy(
-    host: &impl Host,
-    source: &Source<impl Connection>,
-    session: u64,
-) -> Result<(), Error> {
-    if source.kind != Kind::RaftKv {
-        return Ok(());
-    }
-    let others = source.follow_status().await?.rivals.into_iter();
-    let rivals = others.filter(|it| it.cluster_id != host.cluster_id()).map(|it| Rival {
-        cluster: it.cluster_id,
-        urls: it.client_urls,
-        common_revision: it.common_revision,
-    });
-    set(host, rivals.collect(), session).await
-}
-
-/// Replaces the list with the URLs that an operator has named. Each may lead to another cluster.
-pub(crate) async fn name(host: &impl Host, urls: &[String]) -> Result<(), Error> {
-    let rivals = urls.iter().map(|url| Rival { urls: vec![url.clone()], ..Rival::default() });
-    let session = host.state().following().session;
-    set(host, rivals.collect(), session).await
-}
-
-async fn set(host: &impl Host, rivals: Vec<Rival>, session: u64) -> Result<(), Error> {
-    let is_due = |state: State| state.can_switch_over() && state.following().rivals != rivals;
-    if is_due(host.state()) {
-        let step = SetRivals { session, rivals, dropped_urls: Vec::new() };
-        commit(host, Step::SetRivals(step)).await?;
-    }
-    Ok(())
 }

@@ -4,8 +4,9 @@
 
 use crate::comparison::is_same;
 use crate::error::Error;
-use crate::host::{Connection, Member, report};
+use crate::host::Connection;
 use crate::source::Source;
+use crate::state::{Member, report};
 use bytes::Bytes;
 use proto::etcdserverpb::RangeRequest;
 use proto::mvccpb;

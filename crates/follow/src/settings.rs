@@ -2,10 +2,11 @@
 
 use crate::download::{AVOID_BALANCER, Download};
 use crate::error::Error;
-use crate::host::{self, Connection, Host, Member};
+use crate::host::{Connection, Host, Kind};
 use crate::positions::users_show_restore;
-use crate::rivals;
-use crate::source::{Kind, Source, implemented};
+use crate::source::{Source, implemented};
+use crate::state::{self, Member};
+use crate::{rival_list, standbys};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -46,7 +47,8 @@ struct Listing {
     is_current: bool,
 }
 
-/// Keeps the leases, the compacted revision, the quotas, the rates and the rivals current.
+/// Keeps the leases, the compacted revision, the quotas, the rates and the rivals current, and tells
+/// the source so.
 pub(crate) async fn poll(
     member: &impl Host,
     source: &Source<impl Connection>,
@@ -67,7 +69,8 @@ pub(crate) async fn poll(
         settings.compacted = compacted.filter(|it| member.state().has_reached(*it)).unwrap_or(0);
         commit(member, session, settings).await?;
         copy_limits(member, source).await?;
-        rivals::copy(member, source, session).await?;
+        rival_list::copy(member, source, session).await?;
+        standbys::report(member, source).await?;
         sleep(pause.clamp(POLL_PAUSE, 10 * POLL_PAUSE)).await;
     }
 }
@@ -129,7 +132,7 @@ pub(crate) async fn commit(
             users: std::mem::take(&mut settings.users),
             compacted: std::mem::take(&mut settings.compacted),
         };
-        host::commit(member, Step::Update(SettingsUpdate { session, settings: Some(part) }))
+        state::commit(member, Step::Update(SettingsUpdate { session, settings: Some(part) }))
             .await?;
     }
     Ok(())

@@ -1,14 +1,15 @@
 //! The calls at one member of the source.
 
-use crate::dialling::{is_standby, standby};
 use crate::error::Error;
-use crate::host::{Connection, Stream as _};
+use crate::host::{Connection, Kind, Stream as _};
+use crate::observed::{ancestry_of, is_standby, standby};
 use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{self as pb, AlarmType};
 use proto::follow::{FenceRequestV2, Mark, StatusRequest, StatusResponse};
+use replica::Ancestry;
 use std::time::Duration;
 use tokio::time::timeout;
 use tonic::{Code, Status};
@@ -20,17 +21,6 @@ const RANGE: &str = "/etcdserverpb.KV/Range";
 const STATUS: &str = "/raftkv.follow.v1.Follow/Status";
 const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
 
-/// The program that the source runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// etcd. Its fence is a CORRUPT alarm.
-    Etcd,
-    /// Raft-KV.
-    RaftKv,
-    /// A release of Raft-KV without a fence. Its leases expire in spite of an alarm.
-    OldRaftKv,
-}
-
 /// One member of the source.
 pub struct Source<C> {
     /// The connection to it.
@@ -41,6 +31,8 @@ pub struct Source<C> {
     pub cluster: u64,
     /// Whether that cluster followed another when the connection began.
     pub(crate) is_standby: bool,
+    /// The history that it had at that time; empty if it has no identity.
+    pub(crate) ancestry: Ancestry,
 }
 
 /// Returns a read that costs nothing, and whose header has the revision.
@@ -148,12 +140,14 @@ impl<C: Connection> Source<C> {
         self.call(STATUS, StatusRequest::default()).await
     }
 
-    /// Returns a Raft-KV's committed index and its newest marks. Release 0.2.0 reports neither.
-    pub(crate) async fn marks(&self) -> Result<(u64, Vec<Mark>), Error> {
+    /// Returns a Raft-KV's committed index, its newest marks and its history. Release 0.2.0 reports
+    /// none of them.
+    pub(crate) async fn marks(&self) -> Result<(u64, Vec<Mark>, Ancestry), Error> {
         let mut request = StatusRequest::default();
         request.with_marks = true;
         let status: StatusResponse = self.call(STATUS, request).await.map_err(Error::of_source)?;
-        Ok((status.committed_index, status.marks))
+        let ancestry = ancestry_of(&status);
+        Ok((status.committed_index, status.marks, ancestry))
     }
 
     /// Returns the source's members.

@@ -1,20 +1,20 @@
 //! The state of following as an operator sees it: obstacles, and the next step.
 
+use crate::claims::{Own, is_old_source};
+use crate::dialling::NO_URLS;
 use crate::error::{Cause, Error};
-use crate::host::{Contact, Host, State, urls};
-use crate::rivals::{is_old_source, is_source_unwatched};
-use crate::source::Kind;
+use crate::host::{Contact, Host, Kind, needs_source, urls, wants_relay};
+use crate::limits::OPEN_MEMBER_LIST;
+use crate::state::State;
 use proto::follow::{self as pb, StatusResponse};
+use replica::{Following, Phase, Stage, Standby, Tenure};
 use std::collections::BTreeSet;
 use std::time::Duration;
-use wire::checkpoint::following::Phase;
-use wire::checkpoint::{Rival, Successor};
+use wire::checkpoint::{KnownStandby, Rival, Successor};
 
 /// The lag from which the copy is stale.
 pub const STALE_LAG: Duration = Duration::from_secs(30);
 
-pub(crate) const NO_URLS: &str =
-    "this member has no --follow; give all members the same, or run `raft-kv follow start URLS`";
 pub(crate) const STEP_WHEN_BROKEN: &str = "run `raft-kv follow restart`, which discards this copy. If \
     the copy is the better one, run `raft-kv follow promote --source-lost --force`";
 /// The reason why a member must not relay.
@@ -23,46 +23,21 @@ pub const CANNOT_RELAY: &str = "relaying would let clients without a certificate
 const LEADER_LACKS_SOURCE: &str = "the leader does not reach the source, so nothing is copied; give all members the same --follow";
 const FENCED_SOURCE: &str = "the source is fenced, so it gets no writes";
 
-/// Returns whether the cluster follows another, or is about to because of this member's flags.
-pub(crate) fn needs_source(host: &impl Host, state: &State) -> bool {
-    let following = state.following();
-    following.follows()
-        || !host.urls().is_empty() && following.is_unused(&state.store, &state.cluster.auth)
-}
-
-/// Returns whether a command, or else this member's flag, has turned relaying on.
-pub(crate) fn wants_relay(host: &impl Host, state: &State) -> bool {
-    state.following().relays.unwrap_or(host.settings().relays)
-}
-
 /// Describes the state of following at this member.
 pub fn status(host: &impl Host) -> StatusResponse {
     let (state, contact) = (host.state(), host.contact());
     let (following, needs_source) = (state.following(), needs_source(host, &state));
     let mut status = StatusResponse::default();
-    status.set_state(match following.phase() {
-        Phase::Primary if needs_source => pb::State::Copying,
-        Phase::Primary if following.source == 0 && following.rivals.is_empty() => {
-            pb::State::Primary
-        }
-        Phase::Primary => pb::State::Promoted,
-        Phase::Following if !following.difference.is_empty() => pb::State::Broken,
-        Phase::Following if following.is_copying() => pb::State::Copying,
-        Phase::Following => pb::State::Following,
-        Phase::Promoting | Phase::TakingOver => pb::State::Promoting,
-        Phase::Fenced => pb::State::Fenced,
-    });
+    status.set_state(shown_state(following, needs_source));
     (status.cluster_id, status.source_cluster_id) = (host.cluster_id(), following.source);
     status.source_urls = urls(host);
     status.is_relaying = needs_source && wants_relay(host, &state) && host.settings().can_relay;
-    status.revision = match following.partial {
-        _ if needs_source && following.source == 0 => 0,
-        partial => partial.map_or(state.store.revision().0, |it| it.whole_revision),
-    };
-    (status.verified_revision, status.fences) = (following.verified, following.fences.clone());
+    status.revision =
+        if needs_source && following.source == 0 { 0 } else { state.whole_revision() };
+    (status.verified_revision, status.fences) = (following.verified, following.fences().to_vec());
     (status.promoted_revision, status.was_source_lost) =
-        (following.promoted_at, following.was_source_lost);
-    let successor = following.successor.unwrap_or_default();
+        (following.promoted_at(), following.was_source_lost());
+    let successor = following.successor().unwrap_or_default();
     status.generation = following.generation().max(successor.generation);
     status.successor_cluster_id = successor.cluster;
     status.session = if state.can_switch_over() { following.session.wrapping_add(1) } else { 0 };
@@ -71,11 +46,43 @@ pub fn status(host: &impl Host) -> StatusResponse {
             (contact.source_revision, contact.lag.as_millis() as u64);
     }
     status.rivals = following.rivals.iter().map(described).collect();
+    status.standbys = following.standbys.iter().map(|it| described_standby(it, &contact)).collect();
+    let ancestry = &state.cluster.ancestry;
+    (status.history, status.ancestry) = (ancestry.id(), ancestry.encode());
+    (status.detached_revision, status.is_trial) = (following.detached_at(), ancestry.is_trial());
+    status.warnings.extend(contact.has_open_member_list.then(|| OPEN_MEMBER_LIST.to_owned()));
     // This is no obstacle, because scripts for release 0.2.0 expect none once `--follow` is removed.
-    status.is_source_unwatched = is_source_unwatched(host, following);
+    status.is_source_unwatched = Own::new(host, &state).is_source_unwatched();
     status.obstacles = obstacles(host, &state, &contact, &status);
     status.next_step = next_step(&state, &contact, &status);
     status
+}
+
+fn shown_state(following: &Following, needs_source: bool) -> pb::State {
+    match &following.phase {
+        Phase::Primary(_) if needs_source => pb::State::Copying,
+        Phase::Primary(Tenure::Promoted { .. })
+            if following.source != 0 || !following.rivals.is_empty() =>
+        {
+            pb::State::Promoted
+        }
+        Phase::Primary(_) => pb::State::Primary,
+        Phase::Standby(Standby { stage: Stage::Promoting | Stage::TakingOver, .. }) => {
+            pb::State::Promoting
+        }
+        Phase::Standby(Standby { difference: Some(_), .. }) => pb::State::Broken,
+        Phase::Standby(_) if following.is_copying() => pb::State::Copying,
+        Phase::Standby(_) => pb::State::Following,
+        Phase::Fenced(_) => pb::State::Fenced,
+    }
+}
+
+fn described_standby(standby: &KnownStandby, contact: &Contact) -> pb::Standby {
+    let silence = contact.silence_of_standbys.get(&standby.cluster).copied().unwrap_or_default();
+    let mut described = pb::Standby::default();
+    (described.cluster_id, described.client_urls) = (standby.cluster, standby.urls.clone());
+    described.silent_milliseconds = silence.as_millis() as u64;
+    described
 }
 
 fn described(rival: &Rival) -> pb::Rival {
@@ -92,18 +99,17 @@ fn obstacles(
     status: &StatusResponse,
 ) -> Vec<String> {
     let (following, mut all) = (state.following(), Vec::new());
-    if !following.difference.is_empty() {
+    if let Some(difference) = following.difference() {
         all.push(format!(
-            "this cluster differs from its source: {}. Check whether the source was restored or is corrupt",
-            following.difference
+            "this cluster differs from its source: {difference}. Check whether the source was restored or is corrupt"
         ));
     }
-    all.extend(following.successor.map(|it| superseded(it, status.revision)));
+    all.extend(following.successor().map(|it| superseded(it, status.revision)));
     // Without a URL of the old source, nothing could end the finding about it.
     let has_urls = !status.source_urls.is_empty()
         || following.rivals.iter().any(|it| is_old_source(following, it));
-    let is_current = following.difference.is_empty() && (following.follows() || has_urls);
-    all.extend(Some(following.obstacle.clone()).filter(|it| is_current && !it.is_empty()));
+    let is_current = following.difference().is_none() && (following.follows() || has_urls);
+    all.extend(following.obstacle.clone().filter(|_| is_current));
     if !needs_source(host, state) {
         all.extend(BTreeSet::from_iter(&contact.of_rivals).into_iter().cloned());
         return all;
@@ -113,7 +119,7 @@ fn obstacles(
         return all;
     }
     let failure = contact.failure.as_ref().map(Error::to_string);
-    all.extend(failure.filter(|it| *it != following.obstacle));
+    all.extend(failure.filter(|it| Some(it) != following.obstacle.as_ref()));
     all.extend(contact.is_source_fenced.then(|| FENCED_SOURCE.to_owned()));
     if wants_relay(host, state) && !status.is_relaying {
         all.push(format!("this member does not relay: {CANNOT_RELAY}"));
@@ -156,20 +162,15 @@ fn next_step(state: &State, contact: &Contact, status: &StatusResponse) -> Strin
     let following = state.following();
     let cause = contact.failure.as_ref().and_then(Error::cause);
     let text = match status.state() {
-        pb::State::Promoted if status.is_source_unwatched => {
-            "if the old source may return, or is a standby now, restart the members with its URLs \
-             in --follow, and the --follow-* flags for its login. Otherwise run `raft-kv follow stop`"
+        pb::State::Promoted => step_when_promoted(following, status),
+        pb::State::Primary | pb::State::Fenced
+            if status.detached_revision > 0 && status.successor_cluster_id == 0 =>
+        {
+            step_when_detached(status)
         }
-        pb::State::Promoted if !following.is_stopped && !status.source_urls.is_empty() => {
-            "send all clients here. If the old source will not be a standby, stop it, and then run \
-             `raft-kv follow stop`"
-        }
-        pb::State::Promoted if !following.rivals.is_empty() => {
-            "send all clients here. Once a watched cluster cannot return, run `raft-kv follow stop URLS`"
-        }
-        pb::State::Primary | pb::State::Promoted => "",
+        pb::State::Primary => "",
         pb::State::Promoting => "wait for the promotion",
-        pb::State::Fenced => next_step_when_fenced(following.successor, status.revision, cause),
+        pb::State::Fenced => next_step_when_fenced(following.successor(), status.revision, cause),
         _ if following.is_stopped => {
             "run `raft-kv follow start`. If that finds a restored source, `raft-kv follow restart` \
              can discard this copy"
@@ -197,6 +198,10 @@ fn next_step(state: &State, contact: &Contact, status: &StatusResponse) -> Strin
             return next_step_of_move(state, contact, status);
         }
         _ if contact.source_kind.is_none() => "wait for the source's response",
+        _ if status.is_relaying => {
+            "none; `raft-kv follow promote` switches over to this cluster. Once all clients have moved \
+             to the primary, run `raft-kv follow relay off`"
+        }
         _ => "none; `raft-kv follow promote` switches over to this cluster",
     };
     text.to_owned()
@@ -240,6 +245,30 @@ fn step_with_flags(contact: &Contact, status: &StatusResponse) -> Option<&'stati
         }
         _ => return None,
     })
+}
+
+fn step_when_promoted(following: &Following, status: &StatusResponse) -> &'static str {
+    if status.is_source_unwatched {
+        "if the old source may return, or is a standby now, restart the members with its URLs in \
+         --follow, and the --follow-* flags for its login. Otherwise run `raft-kv follow stop`"
+    } else if !following.is_stopped && !status.source_urls.is_empty() {
+        "send all clients here. If the old source will not be a standby, stop it, and then run \
+         `raft-kv follow stop`"
+    } else if !following.rivals.is_empty() {
+        "send all clients here. Once a watched cluster cannot return, run `raft-kv follow stop URLS`"
+    } else {
+        ""
+    }
+}
+
+fn step_when_detached(status: &StatusResponse) -> &'static str {
+    if status.state() == pb::State::Fenced {
+        "run `raft-kv follow unfence` to accept writes again. `raft-kv follow restart` discards this \
+         copy, and makes it a standby"
+    } else {
+        "none; `raft-kv follow restart` discards this copy, and makes it a standby. If the primary is \
+         lost, `raft-kv follow promote --source-lost` takes its place"
+    }
 }
 
 fn next_step_when_fenced(
@@ -327,6 +356,7 @@ mod tests {
                     times: Default::default(),
                     archived: Default::default(),
                     following: Default::default(),
+                    ancestry: Default::default(),
                 });
                 let state = State { cluster, store: store::Store::default().view() };
                 let step = next_step(&state, &contact, &status);

@@ -1,17 +1,21 @@
 //! A promotion without the source.
 
-use crate::attaching::require_trusted;
+mod decision;
+
+use crate::claims::Own;
+use crate::dialling::require_trusted;
 use crate::error::{Cause, Error};
-use crate::host::{Host, Progress, State, commit, current, urls};
-use crate::rivals;
-use crate::source::{Kind, Source};
-use crate::succession::is_open;
+use crate::host::{Host, Kind};
+use crate::limits::warnings;
+use crate::rival_list;
+use crate::source::Source;
+use crate::state::{Progress, State, commit};
+use decision::{Candidate, Check, Presence};
 use proto::follow::{RunRequestV2, StatusResponse};
-use replica::{FeatureLevel, Following, SKIPPED_REVISIONS, takeover_skip};
+use replica::{Following, Stage, takeover_skip};
 use std::time::Duration;
 use tasks::join_few;
 use tokio::time::{Instant, sleep};
-use wire::checkpoint::following::Phase;
 use wire::log::Start;
 use wire::log::follow_change::Step;
 
@@ -19,85 +23,59 @@ use wire::log::follow_change::Step;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 const REPORT_POLL: Duration = Duration::from_millis(100);
 
-const NOT_RESTORED: &str = "--old-primary is only for a restored cluster that accepts writes, and \
-    has feature level 17; see `raft-kv upgrade status`";
-
-/// The finding at one URL. Of several, the last in this order counts.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Presence {
-    Silent,
-    Refuses(String),
-    /// The source follows this cluster or a lost one, or has stepped down for this one.
-    Yields,
-    /// The source follows the cluster at these URLs, which responds.
-    Follows(String),
-    /// The source or its primary is fenced, and knows this generation or raised revision.
-    Fenced(i64),
-    /// The source accepts writes, and is at this revision.
-    Serves(i64),
-}
-
 /// Makes this cluster accept writes although its source does not respond, and describes the result.
 /// The source of a fenced cluster is its successor.
 pub(crate) async fn take_over(
     host: &impl Host,
+    state: State,
     request: &RunRequestV2,
     progress: Progress<'_>,
 ) -> Result<String, Error> {
-    let State { cluster, store } = current(host).await?;
-    let following = &cluster.following;
-    let kept = following.partial.map_or(store.revision().0, |partial| partial.whole_revision);
-    drop(store);
-    // A restored cluster knows no other, and must outrank the one whose backup it has.
-    let outranks = request.is_forced
-        && following.counterpart() == 0
-        && cluster.feature_level >= FeatureLevel::SWITCHOVER;
-    let loss = |kept| loss(kept, takeover_skip(cluster.feature_level));
-    let refused = |why: &str| Err(Error::obstacle(why));
-    let mut generation = 0;
-    match following.phase() {
-        Phase::Primary | Phase::Fenced if outranks => require_absence(host, &request.urls).await?,
-        _ if !request.urls.is_empty() => {
-            return refused(NOT_RESTORED);
-        }
-        Phase::Primary => return refused("this cluster does not follow another"),
-        Phase::Fenced if following.fences == [0] && following.successor.is_none() => {
-            return refused("an operator has fenced this cluster; run `raft-kv follow unfence`");
-        }
-        Phase::Promoting => return refused("a promotion is in progress; retry in a few seconds"),
-        _ if kept == 0 => {
-            return refused("the first copy is incomplete, so there is no state to promote");
-        }
-        Phase::Following | Phase::Fenced => {
-            generation = require_silence(host, following, request.is_forced, progress).await?;
-        }
-        Phase::TakingOver => {}
-    }
+    let candidate = Candidate { own: Own::new(host, &state), kept: state.whole_revision() };
+    let (can_switch_over, skip) =
+        (state.can_switch_over(), takeover_skip(state.cluster.feature_level));
+    drop(state);
+    let (following, kept) = (&candidate.own.following, candidate.kept);
+    let generation = match candidate.check(request, can_switch_over).map_err(Error::obstacle)? {
+        Check::Absence => require_absence(host, &request.urls).await.map(|()| 0)?,
+        Check::Silence => require_silence(host, &candidate, request.is_forced, progress).await?,
+        Check::None => 0,
+    };
+    let claim = match following.counterpart() {
+        0 if request.urls.is_empty() => String::new(),
+        0 => format!("\nThis fences any cluster at {}.", request.urls.join(",")),
+        cluster => format!("\n{}", candidate.own.describe_claim(cluster)),
+    };
+    let warnings = if following.standby().is_some() { warnings(host) } else { String::new() };
     // A repeated command only corrects the URLs, and so keeps the history.
-    if following.is_primary() && following.promoted_at > 0 && !request.urls.is_empty() {
+    if following.is_primary() && following.promoted_at() > 0 && !request.urls.is_empty() {
         if !request.is_dry_run {
-            rivals::name(host, &request.urls).await?;
+            rival_list::name(host, &request.urls).await?;
         }
-        return Ok("This cluster was promoted already; only the URLs change.".to_owned());
+        return Ok(format!("This cluster was promoted already; only the URLs change.{claim}"));
     }
     if request.is_dry_run {
         let contact = host.contact();
         let age = format!(", which was current {} s ago", contact.lag.as_secs());
         let age = if contact.source_revision > 0 && following.follows() { &age } else { "" };
-        return Ok(format!("Promotion would keep revision {kept}{age}. {}", loss(kept)));
+        let common = Some(following.detached_at()).filter(|it| *it > 0).unwrap_or(kept);
+        return Ok(format!(
+            "Promotion would keep revision {kept}{age}. {}{claim}{warnings}",
+            loss(common, skip)
+        ));
     }
-    if generation > following.generation() && host.state().can_switch_over() {
+    if generation > following.generation() && can_switch_over {
         commit(host, Step::Start(Start { generation, ..Start::default() })).await?;
     }
-    if matches!(following.phase(), Phase::Primary | Phase::Fenced) {
+    if following.standby().is_none() {
         let common = take_back(host, following, &request.urls).await?;
-        return Ok(format!("Promoted with the data of revision {kept}. {}", loss(common)));
+        return Ok(format!("Promoted with the data of revision {kept}. {}", loss(common, skip)));
     }
     commit(host, Step::TakeOver(true)).await?;
     // The leader does the rest.
-    let state = host.until(|state| state.following().phase() != Phase::TakingOver).await;
-    let kept = state.following().promoted_at;
-    Ok(format!("Promoted with the data of revision {kept}. {}", loss(kept)))
+    let state = host.until(|state| state.following().stage() != Some(Stage::TakingOver)).await;
+    let kept = state.following().promoted_at();
+    Ok(format!("Promoted with the data of revision {kept}. {}{warnings}", loss(kept, skip)))
 }
 
 /// Promotes a cluster that has its own data. Returns the last revision that its successor has too.
@@ -107,9 +85,9 @@ async fn take_back(host: &impl Host, following: &Following, urls: &[String]) -> 
     }
     commit(host, Step::TakeBack(following.session)).await?;
     if !urls.is_empty() {
-        rivals::name(host, urls).await?;
+        rival_list::name(host, urls).await?;
     }
-    Ok(host.state().following().promoted_at)
+    Ok(host.state().following().promoted_at())
 }
 
 /// Fails unless nothing responds at the URLs of an old primary. Its id is unknown, so a typo could
@@ -130,85 +108,45 @@ async fn require_absence(host: &impl Host, urls: &[String]) -> Result<(), Error>
 /// Fails unless the source may be taken for lost. Returns a generation that the promotion must exceed.
 async fn require_silence(
     host: &impl Host,
-    following: &Following,
+    candidate: &Candidate,
     is_forced: bool,
     progress: Progress<'_>,
 ) -> Result<i64, Error> {
-    let cluster = following.counterpart();
-    if cluster == 0 {
-        return Ok(0);
+    let (urls, cluster) = (&candidate.own.source_urls, candidate.own.following.counterpart());
+    let found = presence_at_any(host, candidate, (urls, cluster)).await;
+    let permit = candidate
+        .decide(found, is_forced, host.contact().source_revision)
+        .map_err(Error::Obstacle)?;
+    if permit.needs_peers {
+        require_silence_at_peers(host, progress).await?;
     }
-    let found = presence_at_any(host, &urls(host), cluster, true).await;
-    // Only then can a planned promotion take this one's place.
-    let is_current = following.follows() && following.difference.is_empty();
-    let probed = raised(host, host.contact().source_revision);
-    let why = match found {
-        Presence::Serves(_) if is_current => {
-            "the source responds; promote without --source-lost, which loses nothing".to_owned()
-        }
-        Presence::Yields => return Ok(0),
-        // No generation would fence that primary, because the two do not know each other.
-        Presence::Follows(urls) => format!(
-            "the source responds, and follows another primary; run `raft-kv follow start {urls}`"
-        ),
-        Presence::Fenced(generation) if is_forced => return Ok(generation),
-        Presence::Serves(revision) if is_forced => return Ok(raised(host, revision)),
-        _ if is_forced && !is_current => return Ok(probed),
-        Presence::Serves(_) => "the source responds, and accepts writes; stop it, or add --force \
-                                to fence it and continue with this cluster's data"
-            .to_owned(),
-        Presence::Fenced(_) => {
-            "the source or its primary responds, but is fenced; see `raft-kv follow status`. Add \
-             --force if no other cluster accepts writes"
-                .to_owned()
-        }
-        Presence::Refuses(error) if !is_forced => format!(
-            "the source responds, but {error}. Correct that, and promote without --source-lost. If \
-             another server or a proxy has its address, add --force"
-        ),
-        Presence::Refuses(_) | Presence::Silent => {
-            if following.follows() || following.successor.is_some() {
-                require_silence_at_peers(host, progress).await?;
-            }
-            return Ok(probed);
-        }
-    };
-    Err(Error::Obstacle(why))
+    Ok(permit.generation)
 }
 
-/// Returns a revision of the source if a restore or a promotion has raised it beyond those that
-/// this cluster knows, and otherwise 0. The usual skip may not pass a raised revision.
-fn raised(host: &impl Host, revision: i64) -> i64 {
-    let state = host.state();
-    let following = state.following();
-    let kept = following.partial.map_or(state.store.revision().0, |it| it.whole_revision);
-    let known = following.successor.map_or(0, |it| it.generation).max(kept);
-    if revision.saturating_sub(known) > SKIPPED_REVISIONS / 2 { revision } else { 0 }
-}
-
-/// Returns the presence of a cluster. If it `is_source`, that includes the primary that it may follow.
+/// Returns the presence of a cluster. For the source, that includes the primary that it may follow.
 async fn presence_at_any(
     host: &impl Host,
-    urls: &[String],
-    cluster: u64,
-    is_source: bool,
+    candidate: &Candidate,
+    (urls, cluster): (&[String], u64),
 ) -> Presence {
-    let found = join_few(urls.iter().map(|url| presence(host, url, cluster, is_source)));
+    let found = join_few(urls.iter().map(|url| presence(host, candidate, (url, cluster))));
     found.await.into_iter().max().unwrap_or(Presence::Silent)
 }
 
 async fn presence_of_standby(
     host: &impl Host,
+    candidate: &Candidate,
     status: StatusResponse,
-    is_source: bool,
 ) -> Presence {
     let (primary, urls) = (status.source_cluster_id, &status.source_urls);
     match () {
         () if primary == host.cluster_id() => Presence::Yields,
         () if status.obstacles.is_empty() => Presence::Follows(urls.join(",")),
-        () if !is_source => Presence::Fenced(status.generation),
+        () if status.cluster_id != candidate.own.following.counterpart() => {
+            Presence::Fenced(status.generation)
+        }
         // A standby that is stopped or broken does not show whether its own source is lost.
-        () => match Box::pin(presence_at_any(host, urls, primary, false)).await {
+        () => match Box::pin(presence_at_any(host, candidate, (urls, primary))).await {
             Presence::Serves(_) | Presence::Follows(_) => Presence::Follows(urls.join(",")),
             Presence::Silent => Presence::Yields,
             found => found,
@@ -216,23 +154,22 @@ async fn presence_of_standby(
     }
 }
 
-async fn presence(host: &impl Host, url: &str, cluster: u64, is_source: bool) -> Presence {
+async fn presence(
+    host: &impl Host,
+    candidate: &Candidate,
+    (url, cluster): (&str, u64),
+) -> Presence {
     let found = async {
         let source = Source::at(host, url).await?;
         source.require_id(cluster)?;
         if source.is_standby {
-            return Ok(presence_of_standby(host, source.follow_status().await?, is_source).await);
+            return Ok(presence_of_standby(host, candidate, source.follow_status().await?).await);
         }
         let revision = source.revision().await?;
-        let fenced = |generation: i64| Presence::Fenced(generation.max(raised(host, revision)));
-        if source.kind != Kind::RaftKv {
-            let is_fenced = !source.followers_fences().await?.is_empty();
-            return Ok(if is_fenced { fenced(0) } else { Presence::Serves(revision) });
-        }
-        Ok(match source.follow_status().await? {
-            status if is_open(&status) => Presence::Serves(revision),
-            status if status.successor_cluster_id == host.cluster_id() => Presence::Yields,
-            status => fenced(status.generation),
+        Ok(match source.kind {
+            Kind::RaftKv => candidate.presence(&source.follow_status().await?, revision),
+            _ if source.followers_fences().await?.is_empty() => Presence::Serves(revision),
+            _ => Presence::Fenced(candidate.raised(revision)),
         })
     };
     found.await.unwrap_or_else(|error: Error| match error.cause() {

@@ -1,13 +1,14 @@
 //! Compares the whole copy with a snapshot of the source.
 
+use crate::catching_up::{catch_up_with, connect};
 use crate::comparison::compare;
 use crate::download::Download;
 use crate::error::Error;
-use crate::host::{Host, Progress, State, report};
-use crate::operations::{catch_up_with, connect_following};
+use crate::host::Host;
 use crate::positions::{Reading, require_protection, users_show_restore};
 use crate::settings;
 use crate::source::Source;
+use crate::state::{Progress, State, report};
 use replica::Auth;
 use std::time::Duration;
 use wire::log::CopiedSettings;
@@ -17,8 +18,12 @@ use wire::log::follow_report::Finding;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Compares everything with the source, and describes the result. A difference ends following.
-pub(crate) async fn verify(host: &impl Host, progress: Progress<'_>) -> Result<String, Error> {
-    let source = connect_following(host).await?;
+pub(crate) async fn verify(
+    host: &impl Host,
+    state: State,
+    progress: Progress<'_>,
+) -> Result<String, Error> {
+    let source = connect(host, state).await?;
     let (revision, _) = verify_with(host, &source, progress).await?;
     let State { cluster, store } = host.state();
     Ok(format!(

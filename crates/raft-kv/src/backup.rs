@@ -6,17 +6,15 @@ mod list;
 mod source;
 mod verify;
 
-use crate::restore::Target;
+use crate::restore::{DEFAULT_BUMP, Target};
 use archive::Point;
 use cli::{ArchiveQuery, ArchivedKeys, Global, Moment};
 use raft_kv_client::KeyValue;
-use source::{ArchiveFlags, Source, StateFlags};
+pub use source::ArchiveFlags;
+use source::{Source, StateFlags};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use store::{Purpose, Range, Revision};
-
-/// More revisions than a cluster is likely to have had after the restored state.
-const DEFAULT_BUMP: u64 = 1_000_000_000;
 
 /// The subcommands of `backup`.
 #[derive(Debug, clap::Subcommand)]
@@ -108,25 +106,8 @@ async fn restore(options: &Restore) -> Result<(), String> {
     let source = options.state.archive.open()?.with_scratch(target.data_dir());
     let loaded = options.state.load(&source).await?;
     options.target.refuse_split(&loaded.members)?;
-    let (bumped, highest) =
-        (target.bumped(loaded.dataset.store.revision()), source.highest_revision().await);
-    target.write(loaded.dataset, &cli::local_time(loaded.second))?;
-    let highest = highest.unwrap_or_else(|error| {
-        cli::print_error(format_args!(
-            "Warning: cannot compare the revision with other histories: {error}."
-        ));
-        0
-    });
-    // Only a warning, because the members that are restored first may already be running.
-    if bumped.is_some_and(|bumped| bumped <= highest) {
-        cli::print_error(format_args!(
-            "Warning: a history in the archive has reached revision {highest}, so clients of that \
-             cluster may miss changes. Unless it is the one that you are restoring now, restore \
-             all members again with --bump-revision={}.",
-            DEFAULT_BUMP.saturating_add_signed(highest)
-        ));
-    }
-    Ok(())
+    let highest = source.highest_revision().await;
+    target.write(loaded.dataset, &cli::local_time(loaded.second), highest)
 }
 
 /// Runs a command in a runtime of its own.

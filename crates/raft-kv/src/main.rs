@@ -19,6 +19,7 @@ mod restore;
 mod scratch;
 mod setup;
 mod snapshots;
+mod trial;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use etcd_tools::Tool;

@@ -4,7 +4,7 @@
 //! at the prompt that are not about members run as `raft-kv COMMAND`.
 
 mod background;
-mod certificates;
+pub mod certificates;
 mod client;
 mod cluster;
 mod commands;
@@ -22,8 +22,9 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 
 use background::Background;
+pub use client::{Client, without_variables};
 use cluster::Cluster;
-pub use cluster::end_with_playground;
+pub use cluster::{PARENT, end_with_playground};
 use commands::{Commands, Next};
 use display::print_line;
 use events::Event;

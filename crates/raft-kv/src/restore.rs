@@ -1,16 +1,20 @@
 //! The second half of every restore: the flags that describe the new member, and its directory.
 
+use crate::trial::Trial;
 use cli::Progress;
 use replica::{Dataset, FeatureLevel, Member};
 use rustix::process::geteuid;
-use server::{RestoreTarget, ServerName};
+use server::{DataDir, RestoreTarget, ServerName};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use store::Revision;
+use wal::FileDisk;
 
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
+/// More revisions than a cluster is likely to have had after the restored state.
+pub const DEFAULT_BUMP: u64 = 1_000_000_000;
 
 /// The member whose data directory is written. The flags are etcdutl's.
 #[derive(Debug, clap::Args)]
@@ -36,18 +40,24 @@ pub struct Target {
     /// Compact the history at the raised revision, which cancels old watchers
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     mark_compacted: Option<bool>,
+    /// Serve the data on loopback until ctrl-C, apart from its cluster; it stays only in a --data-dir
+    #[arg(long, conflicts_with_all = ["name", "initial_cluster", "initial_cluster_token", "initial_advertise_peer_urls"])]
+    trial: bool,
 }
 
 /// A target whose flags are valid, and whose directory was empty.
 pub struct CheckedTarget {
     member: RestoreTarget,
     bump: u64,
+    trial: Option<Trial>,
 }
 
 impl Target {
     /// Makes the default data directory the one that a server of this name opens.
     pub fn default_to_data_dir_of(&mut self, server: ServerName) {
-        self.data_dir.get_or_insert_with(|| server.default_data_dir(&self.name));
+        if !self.trial {
+            self.data_dir.get_or_insert_with(|| server.default_data_dir(&self.name));
+        }
     }
 
     /// Checks the flags and the directory. Without `--bump-revision`, the revision is raised by
@@ -64,6 +74,14 @@ impl Target {
                     .to_owned(),
             );
         }
+        if self.trial {
+            let trial = Trial::new(self.data_dir.as_deref())?;
+            return Ok(CheckedTarget {
+                member: RestoreTarget::new(trial.restore_flags())?,
+                bump,
+                trial: Some(trial),
+            });
+        }
         let flags = [
             ("data-dir", self.data_dir.as_ref()),
             ("name", Some(&self.name)),
@@ -76,7 +94,7 @@ impl Target {
         }
         let flags =
             flags.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?)));
-        Ok(CheckedTarget { member: RestoreTarget::new(flags.collect())?, bump })
+        Ok(CheckedTarget { member: RestoreTarget::new(flags.collect())?, bump, trial: None })
     }
 
     /// Lets only one of the old `members` become a cluster of its own
@@ -94,7 +112,7 @@ impl Target {
         let Some(Member { name, .. }) = own else { return Ok(()) };
         let names = Vec::from_iter(members.iter().map(|it| it.name.as_str()));
         let first = names.iter().min_by_key(|it| (**it != "default", **it));
-        if self.initial_cluster.is_some() || first == Some(&name.as_str()) {
+        if self.trial || self.initial_cluster.is_some() || first == Some(&name.as_str()) {
             return Ok(());
         }
         Err(format!(
@@ -112,17 +130,34 @@ impl CheckedTarget {
         self.member.data_dir()
     }
 
-    /// Returns the revision to which that of the data is raised, if it is.
-    pub fn bumped(&self, found: Revision) -> Option<i64> {
-        (self.bump > 0).then(|| found.0.saturating_add_unsigned(self.bump))
+    /// Returns whether the revision is raised, so that clients of the old cluster notice the restore.
+    pub fn is_bumped(&self) -> bool {
+        self.bump > 0 && self.trial.is_none()
     }
 
-    /// Writes the data directory, and reports the result and its `time` on standard error.
+    /// Writes the data directory, and reports the result and its `time` on standard error. A trial is
+    /// then served. `archived` is the highest revision in the archive.
     ///
     /// # Errors
     /// The cause, and what to do. Nothing is left behind.
-    pub fn write(self, mut dataset: Dataset, time: &str) -> Result<(), String> {
+    pub fn write(
+        mut self,
+        mut dataset: Dataset,
+        time: &str,
+        archived: Result<i64, String>,
+    ) -> Result<(), String> {
         report_state(&dataset, time);
+        let (found, keys) = (dataset.store.revision(), dataset.store.as_view().keys());
+        dataset.ancestry.refound(found.0, self.trial.is_some());
+        if self.bump > 0 {
+            dataset.store = (dataset.store.bumped(self.bump))
+                .ok_or("the revision would be too large; choose a smaller --bump-revision")?;
+        }
+        let (revision, interrupt) = (dataset.store.revision(), Interrupt::catch()?);
+        if let Some(trial) = self.trial.take() {
+            write_directory(&self.member, dataset, &interrupt)?;
+            return trial.serve(&interrupt);
+        }
         if dataset.generation > 0 {
             cli::print_error(
                 "It belongs to a promoted cluster or its standby. If an old primary may return, run \
@@ -132,13 +167,15 @@ impl CheckedTarget {
         if let Some(note) = level_note(&dataset) {
             cli::print_error(note);
         }
-        let found = dataset.store.revision();
-        if self.bump > 0 {
-            dataset.store = (dataset.store.bumped(self.bump))
-                .ok_or("the revision would be too large; choose a smaller --bump-revision")?;
+        write_directory(&self.member, dataset, &interrupt)?;
+        self.report(keys, found, revision);
+        if self.is_bumped() {
+            self.warn_if_lower(revision.0, archived);
         }
-        let (revision, keys) = (dataset.store.revision(), dataset.store.as_view().keys());
-        write_directory(&self.member, dataset, &Interrupt::catch()?)?;
+        Ok(())
+    }
+
+    fn report(&self, keys: u64, found: Revision, revision: Revision) {
         let (path, cluster) = (self.member.data_dir().display(), self.member.cluster());
         cli::print_error(format_args!(
             "Restored {keys} keys at revision {found} into {path}, as member {} of cluster {}.",
@@ -168,8 +205,44 @@ impl CheckedTarget {
                  before starting these."
             ),
         });
-        Ok(())
     }
+
+    /// Only warns, because the members that are restored first may already be running.
+    fn warn_if_lower(&self, revision: i64, archived: Result<i64, String>) {
+        let archived = archived.unwrap_or_else(|error| {
+            cli::print_error(format_args!(
+                "Warning: cannot compare the revision with other histories: {error}."
+            ));
+            0
+        });
+        let nearby = directories_near(self.data_dir()).into_iter();
+        let all =
+            nearby.map(|(highest, path)| (highest, format!("the member in {}", path.display())));
+        let all = all.chain([(archived, "a history in the archive".to_owned())]);
+        if let Some((highest, place)) = all.max().filter(|(highest, _)| revision <= *highest) {
+            cli::print_error(format_args!(
+                "Warning: {place} has reached revision {highest}, so clients of that cluster may miss \
+                 changes. Unless it is the one that you are restoring now, restore all members again with \
+                 --bump-revision={}.",
+                DEFAULT_BUMP.saturating_add_signed(highest)
+            ));
+        }
+    }
+}
+
+/// Returns the data directories beside one, each with the revision of its newest checkpoint. Runbooks
+/// rename the old directory, or restore into a new one next to it.
+fn directories_near(data_dir: &Path) -> Vec<(i64, PathBuf)> {
+    let Ok(own) = data_dir.canonicalize() else { return Vec::new() };
+    let siblings = own.parent().and_then(|it| it.read_dir().ok()).into_iter().flatten().flatten();
+    let others =
+        siblings.filter(|it| it.file_type().is_ok_and(|kind| kind.is_dir())).map(|it| it.path());
+    let revision = |path: &Path| {
+        replica::newest_revision(
+            &FileDisk::open_read_only(DataDir::existing(path).ok()?.files).ok()?,
+        )
+    };
+    others.filter(|it| *it != own).filter_map(|path| Some((revision(&path)?, path))).collect()
 }
 
 /// Describes the feature level of the restored cluster, unless that is the latest.

@@ -18,6 +18,7 @@ use std::process::ExitCode;
 
 use cluster_directory::{ClusterDirectory, Renewal};
 use plan::{Member, Plan};
+pub use settings::of_client as client_settings;
 
 /// The subcommands of `setup`.
 #[derive(Debug, clap::Subcommand)]

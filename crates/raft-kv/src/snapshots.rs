@@ -1,5 +1,6 @@
 //! The commands `snapshot` and `hashkv`, with the flags of etcdctl and etcdutl.
 
+use crate::backup::{ArchiveFlags, block_on};
 use crate::kv_hash::kv_hash;
 use crate::restore::Target;
 use clap::builder::BoolishValueParser;
@@ -25,7 +26,7 @@ pub enum Command {
         file: PathBuf,
     },
     /// Write the data directory of one member of a new cluster from a snapshot
-    Restore(Restore),
+    Restore(Box<Restore>),
 }
 
 impl Command {
@@ -39,11 +40,16 @@ impl Command {
 
 /// The arguments of `snapshot restore`.
 #[derive(Debug, clap::Args)]
+#[command(
+    after_help = "An archive is optional. It is only listed, for a warning if --bump-revision is too small."
+)]
 pub struct Restore {
     /// Path of a snapshot of Raft-KV or etcd, or of member/snap/db of a stopped etcd
     file: PathBuf,
     #[command(flatten)]
     target: Target,
+    #[command(flatten)]
+    archive: ArchiveFlags,
     /// Do not verify the file's SHA-256; needed for member/snap/db, which has none
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true",
         hide_possible_values = true, value_parser = BoolishValueParser::new(), value_name = "BOOL")]
@@ -105,7 +111,7 @@ fn restore(options: &Restore) -> Result<(), String> {
     }
     let is_skipped = options.skip_hash_check == Some(true);
     let check = if is_skipped { HashCheck::Skipped } else { HashCheck::Required };
-    let Contents { store, auth, generation, level, missing_leases } =
+    let Contents { store, auth, generation, ancestry, level, missing_leases } =
         load(&options.file, check, target.data_dir())?;
     if let Some(first) = missing_leases.first() {
         cli::print_error(format_args!(
@@ -119,8 +125,10 @@ fn restore(options: &Restore) -> Result<(), String> {
     let modified = options.file.metadata().and_then(|file| file.modified()).ok();
     let time = modified.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
     let time = time.map_or("an unknown time".to_owned(), |time| cli::local_time(time.as_secs()));
-    let dataset = Dataset { store, auth, generation, source_level: Some(level) };
-    target.write(dataset, &format!("the file, last modified at {time},"))
+    let dataset = Dataset { store, auth, generation, ancestry, source_level: Some(level) };
+    let highest =
+        if target.is_bumped() { block_on(options.archive.highest_revision()) } else { Ok(0) };
+    target.write(dataset, &format!("the file, last modified at {time},"), highest)
 }
 
 fn load(path: &Path, check: HashCheck, scratch: &Path) -> Result<Contents, String> {

@@ -82,7 +82,7 @@ pub use checkpoint::chunk::{Chunk, ChunkId};
 pub use checkpoint::digests::{Divergence, StateDigest, Verdict};
 pub use checkpoint::files::{
     CheckpointFiles, CorruptValues, FileCheck, corrupt_values, inspect_checkpoints,
-    is_checkpoint_file, memory_of_newest,
+    is_checkpoint_file, memory_of_newest, newest_revision,
 };
 pub use checkpoint::work::{
     CheckpointEvent, CheckpointWork, Misfit, Pace, Progress, RestoredState, Written,
@@ -136,8 +136,13 @@ pub use state::auth::{
 };
 pub use state::cluster::ClusterState;
 pub use state::cluster::alarms::{Alarm, AlarmCause, Alarms};
+pub use state::cluster::ancestry::{Ancestry, Kinship};
+pub use state::cluster::following::steps::Parts;
 pub use state::cluster::following::succession::implied_generation;
-pub use state::cluster::following::{Following, SKIPPED_REVISIONS, takeover_skip};
+pub use state::cluster::following::{
+    Fenced, Following, Phase, SKIPPED_REVISIONS, STANDBYS_MAX, Stage, Standby, Tenure,
+    takeover_skip,
+};
 pub use state::cluster::members::{MEMBERS_MAX, Member, MemberRefusal, Members, NoPeer};
 pub use state::cluster::times::{TimeSample, Times, plausible_seconds};
 pub use state::command::{

@@ -8,7 +8,7 @@ use crate::bolt::{Layout, Writer};
 use crate::schema::{self, BUCKETS, Bucket};
 use aws_lc_rs::digest::{Context, SHA256};
 use prost::Message;
-use replica::{Auth, EtcdAuth, FeatureLevel};
+use replica::{Ancestry, Auth, EtcdAuth, FeatureLevel};
 use std::sync::Arc;
 use store::{Export, IsWanted, Unreadable, View};
 
@@ -24,6 +24,23 @@ pub struct Encoder {
     hash: Context,
 }
 
+/// The facts about the cluster that a snapshot records, and that etcd ignores.
+#[derive(Clone, Debug)]
+pub struct Origin {
+    /// See [`replica::Following::generation`].
+    pub generation: i64,
+    /// The history of the data.
+    pub ancestry: Ancestry,
+    /// The cluster's feature level.
+    pub level: FeatureLevel,
+}
+
+impl Default for Origin {
+    fn default() -> Origin {
+        Origin { generation: 0, ancestry: Ancestry::default(), level: FeatureLevel::FIRST }
+    }
+}
+
 /// A cursor over the records of all buckets.
 #[derive(Clone)]
 struct Records {
@@ -32,8 +49,7 @@ struct Records {
     /// The id and time-to-live of each lease, in the order of their keys.
     leases: Arc<[(i64, i64)]>,
     compacted: i64,
-    generation: i64,
-    level: FeatureLevel,
+    origin: Origin,
     /// The revision of the record of a bump, until that is written.
     bump: Option<i64>,
     /// The index of the current bucket in [`BUCKETS`], and that of its next record.
@@ -44,13 +60,13 @@ struct Records {
 
 impl Encoder {
     /// Measures the snapshot, in time proportional to the number of versions. Reads no value.
-    pub fn new(view: &View, auth: &Auth, generation: i64, level: FeatureLevel) -> Encoder {
-        Encoder::while_wanted(view, auth, generation, level, &|| true).expect("it is always wanted")
+    pub fn new(view: &View, auth: &Auth, origin: Origin) -> Encoder {
+        Encoder::while_wanted(view, auth, origin, &|| true).expect("it is always wanted")
     }
 
     /// Does the same for pages of at least 128 bytes. Tests use small ones to get deep trees.
     pub fn with_page_size(view: &View, auth: &Auth, page_bytes: usize) -> Encoder {
-        Encoder::measure(view, auth, 0, FeatureLevel::FIRST, page_bytes, &|| true)
+        Encoder::measure(view, auth, Origin::default(), page_bytes, &|| true)
             .expect("it is always wanted")
     }
 
@@ -58,18 +74,16 @@ impl Encoder {
     pub fn while_wanted(
         view: &View,
         auth: &Auth,
-        generation: i64,
-        level: FeatureLevel,
+        origin: Origin,
         is_wanted: IsWanted<'_>,
     ) -> Option<Encoder> {
-        Encoder::measure(view, auth, generation, level, PAGE_BYTES, is_wanted)
+        Encoder::measure(view, auth, origin, PAGE_BYTES, is_wanted)
     }
 
     fn measure(
         view: &View,
         auth: &Auth,
-        generation: i64,
-        level: FeatureLevel,
+        origin: Origin,
         page_bytes: usize,
         is_wanted: IsWanted<'_>,
     ) -> Option<Encoder> {
@@ -80,8 +94,7 @@ impl Encoder {
             auth: Arc::new(auth.to_etcd()),
             leases: leases.into(),
             compacted: view.compacted(),
-            generation,
-            level,
+            origin,
             bump: Some(view.bump_revision()).filter(|revision| *revision != 0),
             bucket: 0,
             position: 0,
@@ -188,9 +201,10 @@ impl Records {
             }),
             Bucket::Meta => {
                 // etcd detects its schema by the Raft state, whose values a restore replaces.
-                let (one, generation) = (1u64.to_be_bytes(), self.generation.to_be_bytes());
+                let (one, generation) = (1u64.to_be_bytes(), self.origin.generation.to_be_bytes());
                 let compacted = schema::encode_revision(self.compacted, 0);
-                let level = self.level.0.to_be_bytes();
+                let (level, ancestry) =
+                    (self.origin.level.0.to_be_bytes(), self.origin.ancestry.encode());
                 let mut records: Vec<(&[u8], &[u8])> = vec![
                     (b"confState", br#"{"voters":[1],"auto_leave":false}"#),
                     (b"consistent_index", &one),
@@ -199,11 +213,14 @@ impl Records {
                     records.push((schema::FINISHED_COMPACTION, &compacted));
                     records.push((schema::SCHEDULED_COMPACTION, &compacted));
                 }
-                if self.generation > 0 {
+                if self.origin.generation > 0 {
                     records.push((schema::GENERATION, &generation));
                 }
-                if self.level > FeatureLevel::RESTORED_MIN {
+                if self.origin.level > FeatureLevel::RESTORED_MIN {
                     records.push((schema::FEATURE_LEVEL, &level));
+                }
+                if !ancestry.is_empty() {
+                    records.push((schema::ANCESTRY, &ancestry));
                 }
                 records.push((b"term", &one));
                 records.sort_unstable();

@@ -18,7 +18,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 
-pub use encoder::Encoder;
+pub use encoder::{Encoder, Origin};
 pub use error::Error;
 pub use file::{HashCheck, Source, open};
 pub use load::{Contents, load};

@@ -5,7 +5,7 @@ use crate::error::Error;
 use crate::file::{self, HashCheck, Source};
 use crate::metadata::Metadata;
 use crate::schema::{self, Bucket};
-use replica::{Auth, FeatureLevel};
+use replica::{Ancestry, Auth, FeatureLevel};
 use std::sync::Arc;
 use store::{Cache, Import, Imported, LeaseId, Store};
 
@@ -18,6 +18,8 @@ pub struct Contents {
     pub auth: Auth,
     /// See [`replica::Following::generation`]; 0 in a snapshot of etcd.
     pub generation: i64,
+    /// The history of the data; empty in a snapshot of etcd, or from below feature level 20.
+    pub ancestry: Ancestry,
     /// A feature level that the source had reached, and that this release supports.
     pub level: FeatureLevel,
     /// See [`Imported::missing_leases`].
@@ -54,7 +56,8 @@ pub fn load(
     if !loader.has_keys_bucket {
         return Err(Error::NotASnapshot);
     }
-    let Metadata { auth, leases, compacted, generation, level, is_of_etcd } = loader.metadata;
+    let Metadata { auth, leases, compacted, generation, ancestry, level, is_of_etcd } =
+        loader.metadata;
     let auth = Auth::from_etcd(auth).map_err(Error::corrupt)?;
     for (id, ttl) in leases {
         loader.import.add_lease(LeaseId(id), ttl).map_err(Error::corrupt)?;
@@ -62,10 +65,11 @@ pub fn load(
     let imported = loader.import.finish(loader.revision, compacted.unwrap_or(-1));
     let Imported { mut store, missing_leases } = imported.map_err(Error::corrupt)?;
     store.set_bump_revision(loader.bump_revision);
-    // In a file of etcd, both are those of an earlier cluster, from whose snapshot it was restored.
-    let generation = if is_of_etcd { 0 } else { generation };
+    // In a file of etcd, these are those of an earlier cluster, from whose snapshot it was restored.
+    let (generation, ancestry) =
+        if is_of_etcd { Default::default() } else { (generation, ancestry) };
     let level = level.filter(|_| !is_of_etcd).unwrap_or(FeatureLevel::FIRST);
-    Ok(Contents { store, auth, generation, level, missing_leases })
+    Ok(Contents { store, auth, generation, ancestry, level, missing_leases })
 }
 
 impl Visitor for Loader {

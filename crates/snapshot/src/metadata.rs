@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::schema::{self, Bucket};
 use prost::Message;
-use replica::{EtcdAuth, FeatureLevel};
+use replica::{Ancestry, EtcdAuth, FeatureLevel};
 
 /// The newest storage version whose schema is known, as major and minor number.
 const STORAGE_VERSION_MAX: (u64, u64) = (3, 7);
@@ -16,6 +16,7 @@ pub(crate) struct Metadata {
     /// The greater of the finished and the scheduled compaction.
     pub(crate) compacted: Option<i64>,
     pub(crate) generation: i64,
+    pub(crate) ancestry: Ancestry,
     pub(crate) level: Option<FeatureLevel>,
     /// Whether etcd has written to the file. Its restore adds the members, and keeps unknown keys.
     pub(crate) is_of_etcd: bool,
@@ -48,6 +49,10 @@ impl Metadata {
                 let valid = number.filter(|it| (0..=i64::MAX / 2).contains(it));
                 self.generation =
                     valid.ok_or_else(|| Error::corrupt("the generation is malformed"))?;
+            }
+            (Bucket::Meta, schema::ANCESTRY) => {
+                self.ancestry = Ancestry::decode(value)
+                    .ok_or_else(|| Error::corrupt("the identity of the history is malformed"))?;
             }
             (Bucket::Meta, schema::FEATURE_LEVEL) => {
                 let bytes = value

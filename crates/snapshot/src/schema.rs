@@ -12,6 +12,8 @@ pub(crate) const AUTH_REVISION: &[u8] = b"authRevision";
 pub(crate) const GENERATION: &[u8] = b"raftKvGeneration";
 /// Another such key: the feature level of the cluster.
 pub(crate) const FEATURE_LEVEL: &[u8] = b"raftKvFeatureLevel";
+/// Another such key: the history of the data, from feature level 20 on.
+pub(crate) const ANCESTRY: &[u8] = b"raftKvAncestry";
 /// Keys of the bucket `meta`.
 pub(crate) const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
 pub(crate) const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";

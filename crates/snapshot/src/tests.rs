@@ -2,7 +2,7 @@
 
 use crate::bolt::Writer;
 use crate::schema::{self, encode_revision};
-use crate::{Contents, Encoder, Error, HashCheck, Reader, load, status};
+use crate::{Contents, Encoder, Error, HashCheck, Origin, Reader, load, status};
 use replica::{Auth, FeatureLevel};
 use store::{Command, Compact, DeleteRange, LeaseGrant, LeaseId, Put, Revision, Store, Version};
 
@@ -67,7 +67,7 @@ fn stores_of_every_tree_shape_survive_encoding() {
 #[test]
 fn chunks_are_whole_units_and_add_up_to_the_file() {
     let store = store(40, 9000);
-    let mut encoder = Encoder::new(store.as_view(), &Auth::default(), 0, FeatureLevel::FIRST);
+    let mut encoder = Encoder::new(store.as_view(), &Auth::default(), Origin::default());
     let (len, mut file) = (encoder.database_bytes() as usize, Vec::new());
     while file.len() < len {
         assert_eq!(file.len() % 10_000, 0);
@@ -142,7 +142,7 @@ fn bump_mark_and_scheduled_compaction_are_applied() {
     let view = read(&file, HashCheck::Skipped).unwrap().store.view();
     assert_eq!((view.revision(), view.compacted(), view.keys()), (Revision(1002), 1002, 1));
     let records = [&b"key"[..], &old, &put, &bumped].concat();
-    let saved = Encoder::new(&view, &Default::default(), 0, FeatureLevel::FIRST).into_bytes();
+    let saved = Encoder::new(&view, &Default::default(), Origin::default()).into_bytes();
     for view in [view, read(&saved, HashCheck::Required).unwrap().store.view()] {
         let mut hash = replica::KvHash::default();
         view.versions(0).unwrap().for_each(|(sub, change)| hash.add(sub, &change));
@@ -161,7 +161,11 @@ fn newer_storage_version_is_refused() {
 #[test]
 fn feature_level_is_restored_as_far_as_this_release_supports_it() {
     for (saved, loaded) in [(15, 1), (19, 19), (u32::MAX, FeatureLevel::LATEST.0)] {
-        let encoder = Encoder::new(store(4, 1).as_view(), &Auth::default(), 0, FeatureLevel(saved));
+        let encoder = Encoder::new(
+            store(4, 1).as_view(),
+            &Auth::default(),
+            Origin { level: FeatureLevel(saved), ..Origin::default() },
+        );
         assert_eq!(read(&encoder.into_bytes(), HashCheck::Required).unwrap().level.0, loaded);
     }
 }

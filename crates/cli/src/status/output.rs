@@ -137,7 +137,21 @@ fn backup(survey: &Survey) -> Option<String> {
 fn following(survey: &Survey) -> Option<String> {
     let status = parts(survey).find_map(|it| it.following.as_ref())?;
     Some(match status.state() {
-        Following::Primary | Following::Promoted => "no; this cluster is a primary".to_owned(),
+        Following::Primary | Following::Promoted => {
+            let role = match () {
+                () if status.is_trial => "a trial restore",
+                () if status.detached_revision > 0 => "a detached copy",
+                () => "a primary",
+            };
+            let standbys = survey.standbys().into_iter().map(|it| {
+                format!(
+                    "; the standby {:x} last reported {} s ago",
+                    it.cluster_id,
+                    it.silent_milliseconds / 1000
+                )
+            });
+            format!("no; this cluster is {role}{}", standbys.collect::<String>())
+        }
         // Only administrators see the source's revision, so its absence alone means nothing.
         Following::Following if status.source_revision == 0 && !status.obstacles.is_empty() => {
             "yes; the lag is unknown".to_owned()
@@ -166,9 +180,16 @@ pub(super) fn as_json(survey: &Survey, findings: &Findings) -> String {
             .field("cause", &it.cause)
             .field("remedy", &it.remedy)
     });
+    let standbys = survey.standbys().into_iter().map(|it| {
+        Object::default()
+            .field("clusterID", format!("{:x}", it.cluster_id))
+            .field("clientURLs", &it.client_urls)
+            .field("silentMilliseconds", it.silent_milliseconds)
+    });
     let header = survey.overview.header.unwrap_or_default();
     let object = Object::default()
         .field("ok", findings.problems.is_empty())
+        .field("standbys", Vec::from_iter(standbys))
         .field("problems", Vec::from_iter(problems))
         .field("notes", &findings.notes)
         .field("clusterID", format!("{:x}", header.cluster_id))

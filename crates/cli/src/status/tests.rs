@@ -42,6 +42,26 @@ fn broken_link_missing_part_and_fence_are_problems() {
     assert!(screen.contains("Problem: m1, m2, m3: the cluster is fenced"), "{screen}");
 }
 
+/// Gives each member a standby that has been silent there for so many milliseconds.
+fn list_standby(survey: &mut Survey, silences: &[u64]) {
+    for (member, silence) in survey.members.iter_mut().zip(silences) {
+        let mut standby = proto::follow::Standby::default();
+        (standby.cluster_id, standby.silent_milliseconds) = (0xb0, *silence);
+        standby.client_urls.push("http://b1".to_owned());
+        member.part.following.get_or_insert_default().standbys.push(standby);
+    }
+}
+
+#[test]
+fn standby_is_a_problem_once_no_member_has_had_its_report_for_a_minute() {
+    let screen = assert_finds(&[], |it| list_standby(it, &[900_000, 60_000, 900_000]));
+    assert!(screen.contains("a primary; the standby b0 last reported 60 s ago"), "{screen}");
+    let screen =
+        assert_finds(&["standby_silent"], |it| list_standby(it, &[900_000, 60_001, 900_000]));
+    assert!(screen.contains("follow stop http://b1"), "{screen}");
+    assert_finds(&[], |it| list_standby(it, &[900_000, 900_000]));
+}
+
 #[test]
 fn member_of_an_older_release_is_not_reported_as_healthy() {
     let screen = assert_finds(&["unchecked"], |it| it.members[2].part.is_older = true);

@@ -6,7 +6,7 @@ use crate::probes::Probes;
 use crate::world::{Timer, World, ms};
 use follow::State;
 use raft::NodeId;
-use replica::{ClusterState, FeatureLevel, Following, Members};
+use replica::{ClusterState, Following, Members};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -65,6 +65,8 @@ pub struct Member {
     /// The URLs in its `--follow`.
     pub flag: Cell<&'static [String]>,
     pub probes: RefCell<Probes>,
+    /// The obstacle of its last look at each rival.
+    pub of_rivals: RefCell<BTreeMap<usize, Option<String>>>,
     /// Counts its starts, which close its connections.
     pub starts: Cell<u64>,
     pub down: Timer,
@@ -153,6 +155,7 @@ impl Member {
             published: RefCell::new(state_of(&machine, listed)),
             flag: Cell::new(&[]),
             probes: RefCell::default(),
+            of_rivals: RefCell::default(),
             starts: Cell::new(0),
             down: Timer::default(),
             isolation: Timer::default(),
@@ -201,8 +204,14 @@ impl World {
 
     /// Replaces all members with new ones that begin with this state, and have no `--follow`.
     pub fn replace_cluster(self: &Rc<World>, side: Side, founded: &Machine) {
+        self.cluster(side).restorations.update(|it| it + 1);
+        self.found_cluster(side, founded);
+        self.restart_all(side, &[]);
+    }
+
+    /// Gives all members this state, and an empty log.
+    pub fn found_cluster(&self, side: Side, founded: &Machine) {
         let cluster = self.cluster(side);
-        cluster.restorations.update(|it| it + 1);
         cluster.log.take();
         cluster.committed.replace(founded.copy());
         for member in &cluster.members {
@@ -210,7 +219,6 @@ impl World {
             member.published.replace(state_of(founded, &cluster.listed));
             member.machine.replace(founded.copy());
         }
-        self.restart_all(side, &[]);
     }
 
     /// Appends an entry to a log. Returns the revision after it, or why it changed nothing.
@@ -265,6 +273,7 @@ impl SimHost {
         own.tasks.take().iter().for_each(AbortHandle::abort);
         own.starts.update(|it| it + 1);
         own.probes.take();
+        own.of_rivals.take();
         self.spawn(SimHost::apply_log);
         self.spawn(SimHost::lead_when_elected);
         self.spawn(async |host| follow::guard(&host).await);
@@ -336,13 +345,14 @@ impl SimHost {
 
 fn state_of(machine: &Machine, members: &Members) -> State {
     let cluster = ClusterState {
-        feature_level: FeatureLevel::LATEST,
+        feature_level: machine.level,
         members: members.clone(),
         alarms: machine.alarms.clone(),
         auth: Arc::clone(&machine.auth),
         times: Default::default(),
         archived: Default::default(),
         following: machine.following.clone(),
+        ancestry: machine.ancestry.clone(),
     };
     State { cluster: Arc::new(cluster), store: machine.store.view() }
 }

@@ -41,7 +41,7 @@ fn verify_finds_a_changed_value() {
 fn leader_finds_a_changed_value_without_verify() {
     simulate(async |world| {
         change_a_value(world);
-        let is_found = || !world.follower().following().difference.is_empty();
+        let is_found = || world.follower().following().difference().is_some();
         world.eventually("the difference is found", is_found).await;
     });
 }
@@ -83,7 +83,10 @@ fn restored_source_that_compacts_reused_revisions_deletes_no_key() {
                     keys(own.store.as_view(), 0).iter().any(|it| it.key == "lost"),
                     "{release:?}"
                 );
-                assert!(own.following.difference.contains("restored source"), "{release:?}");
+                assert!(
+                    own.following.difference().unwrap().contains("restored source"),
+                    "{release:?}"
+                );
             });
         }
     }
@@ -184,7 +187,7 @@ fn restored_source_with_a_deletion_at_the_standbys_revision_adds_no_event() {
         put("new");
         sleep(ms(10_000)).await;
         assert_eq!(world.follower().committed.borrow().revision(), revision);
-        assert!(!world.follower().following().difference.is_empty());
+        assert!(world.follower().following().difference().is_some());
     });
 }
 
@@ -214,7 +217,7 @@ fn wiped_source_with_the_same_term_deletes_no_key_or_user() {
         let own = world.follower().committed.borrow();
         assert!(keys(own.store.as_view(), 0).iter().any(|it| it.key == "lost"));
         assert!(own.auth.to_etcd() == users);
-        assert!(own.following.difference.contains("restored source"));
+        assert!(own.following.difference().unwrap().contains("restored source"));
     });
 }
 

@@ -85,7 +85,7 @@ fn require_found(edit: impl Fn(&mut History)) {
     simulate(&edit, false, verify);
     simulate(&edit, true, verify);
     simulate(&edit, false, async |world| {
-        let is_found = || !world.follower().following().difference.is_empty();
+        let is_found = || world.follower().following().difference().is_some();
         world.eventually("sampling finds the difference", is_found).await;
     });
 }

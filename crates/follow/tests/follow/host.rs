@@ -116,7 +116,9 @@ impl Host for SimHost {
         if self.world.has_pair() { self.probed_contact() } else { Contact::default() }
     }
 
-    fn note_rival(&self, _: usize, _: Option<String>) {}
+    fn note_rival(&self, number: usize, obstacle: Option<String>) {
+        self.own().of_rivals.borrow_mut().insert(number, obstacle);
+    }
 
     fn has_relayed(&self, _: u64) -> bool {
         false

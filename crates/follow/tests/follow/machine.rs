@@ -3,7 +3,7 @@
 use crate::cluster::Entry;
 use proto::authpb;
 use raft::NodeId;
-use replica::{Alarm, AlarmCause, Alarms, Auth, FeatureLevel, Following};
+use replica::{Alarm, AlarmCause, Alarms, Ancestry, Auth, FeatureLevel, Following, Parts};
 use std::sync::Arc;
 use store::{Command, Store};
 use tonic::Status;
@@ -29,6 +29,10 @@ pub struct Machine {
     pub auth: Arc<Auth>,
     pub following: Following,
     pub alarms: Alarms,
+    pub ancestry: Ancestry,
+    pub level: FeatureLevel,
+    /// Stands for the random number in the next entry.
+    draw: u64,
 }
 
 pub fn user_name(request: u64) -> String {
@@ -47,12 +51,31 @@ impl Machine {
             auth,
             following: Following::restored(generation),
             alarms: Alarms::default(),
+            ancestry: Ancestry::default(),
+            level: FeatureLevel::LATEST,
+            draw: 0,
+        }
+    }
+
+    /// Returns the state after the first leader's entry, which has this random number.
+    pub fn drawing(mut self, draw: u64) -> Machine {
+        self.draw = draw;
+        self.name_history();
+        self
+    }
+
+    fn name_history(&mut self) {
+        self.draw = self.draw.wrapping_add(1);
+        if self.level >= FeatureLevel::HISTORIES {
+            self.ancestry.draw(&self.draw.to_le_bytes());
         }
     }
 
     pub fn copy(&self) -> Machine {
         let (following, alarms) = (self.following.clone(), self.alarms.clone());
-        Machine { store: self.store.copy(), auth: Arc::clone(&self.auth), following, alarms }
+        let (store, auth, ancestry) =
+            (self.store.copy(), Arc::clone(&self.auth), self.ancestry.clone());
+        Machine { store, auth, following, alarms, ancestry, ..*self }
     }
 
     pub fn revision(&self) -> i64 {
@@ -80,7 +103,11 @@ impl Machine {
 
     /// Applies a step of following. Returns false if it is void.
     pub fn follow(&mut self, step: &Step) -> bool {
-        self.following.apply(step, FeatureLevel::LATEST, &mut self.store, &mut self.auth)
+        let Machine { store, auth, ancestry, level, .. } = self;
+        let is_applied =
+            self.following.apply(step, &mut Parts { level: *level, store, auth, ancestry });
+        self.name_history();
+        is_applied
     }
 
     /// Executes a request, and returns the revision after it. An error changes nothing.

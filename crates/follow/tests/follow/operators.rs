@@ -6,12 +6,12 @@ use crate::machine::Operation;
 use crate::world::{World, ms};
 use follow::Error;
 use proto::follow::{FenceRequestV2, RunRequestV2, State};
+use replica::{Phase, Stage};
 use std::rc::Rc;
 use std::time::Duration;
 use store::Command;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use wire::checkpoint::following::Phase;
 use wire::log::follow_change::Step;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +31,8 @@ pub enum Order {
     RelayOff,
     Fence,
     Unfence,
+    Detach,
+    Withdraw,
 }
 
 impl SimHost {
@@ -69,6 +71,8 @@ impl SimHost {
             Order::Start | Order::StartWithUrls => Start,
             Order::Restart | Order::RestartWithUrls => Restart,
             Order::Stop => Stop,
+            Order::Detach => Detach,
+            Order::Withdraw => Withdraw,
             Order::RelayOff => RelayOff,
             Order::Fence => return self.set_operators_fence(true).await,
             Order::Unfence => match follow::status(self) {
@@ -138,12 +142,13 @@ impl World {
         self.eventually("a promotion is completed and fenced, or undone and not fenced", || {
             let (following, fences) = (self.follower().following(), self.source.borrow().fences());
             self.follower().leader().is_some()
-                && match following.phase() {
-                    Phase::Primary if following.was_source_lost => true,
-                    Phase::Primary => following.source != 0 && !fences.is_empty(),
-                    Phase::Following => fences.is_empty() && self.is_current(),
-                    Phase::Fenced => true,
-                    Phase::Promoting | Phase::TakingOver => false,
+                && match &following.phase {
+                    Phase::Primary(_) if following.was_source_lost() => true,
+                    Phase::Primary(_) => following.source != 0 && !fences.is_empty(),
+                    Phase::Standby(it) => {
+                        it.stage == Stage::Following && fences.is_empty() && self.is_current()
+                    }
+                    Phase::Fenced(_) => true,
                 }
         })
         .await;
@@ -169,8 +174,8 @@ impl World {
     fn is_current(&self) -> bool {
         let (own, source) = (self.follower().committed.borrow(), self.source.borrow());
         own.following.source != 0
-            && own.following.partial.is_none()
-            && own.following.obstacle.is_empty()
+            && own.following.partial().is_none()
+            && own.following.obstacle.is_none()
             && own.revision() == source.machine.revision()
     }
 }

@@ -60,6 +60,8 @@ impl SimHost {
             source_kind: probes.last.filter(|_| failure.is_none()).map(|_| Kind::RaftKv),
             failure,
             source_client_urls: Vec::new(),
+            has_open_member_list: false,
+            silence_of_standbys: Default::default(),
             of_rivals: Vec::new(),
             has_quorum,
             leader_lacks_source: has_quorum && cluster.leader().is_some_and(lacks_source),
@@ -95,7 +97,7 @@ impl SimHost {
     fn probes_source(&self) -> bool {
         let state = self.own().published.borrow();
         let following = state.following();
-        !following.is_stopped && (self.needs_source() || following.successor.is_some())
+        !following.is_stopped && (self.needs_source() || following.successor().is_some())
     }
 
     fn lacks_source(&self) -> bool {

@@ -7,7 +7,6 @@ use crate::source::RELEASES;
 use crate::world::{Reached, World, ms, run, seeds};
 use std::rc::Rc;
 use tokio::time::sleep;
-use wire::checkpoint::following::Phase;
 
 const EPISODES: usize = 25;
 
@@ -71,7 +70,7 @@ async fn episode(world: &Rc<World>) {
     if following.is_primary() && following.source != 0 && world.one_in(2) {
         world.go_back();
     }
-    if world.follower().following().phase() == Phase::Fenced {
+    if world.follower().following().is_fenced() {
         let _ = world.order(member, Order::Resume).await;
         return;
     }

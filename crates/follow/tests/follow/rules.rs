@@ -5,10 +5,9 @@ use crate::operators::Order;
 use crate::source::Release;
 use crate::world::World;
 use follow::Error;
-use replica::{Following, SKIPPED_REVISIONS};
+use replica::{Following, SKIPPED_REVISIONS, Stage};
 use std::collections::BTreeSet;
 use store::{KeyValue, Range, Revision, View};
-use wire::checkpoint::following::Phase;
 use wire::log::follow_change::Step;
 
 #[derive(Default)]
@@ -64,7 +63,7 @@ impl Rules {
     fn may_diverge(&self, following: &Following) -> bool {
         let is_broken = |attempt| self.broken_fences.contains(&attempt);
         following.is_primary()
-            && (following.was_source_lost || following.standing_attempt().is_some_and(is_broken))
+            && (following.was_source_lost() || following.standing_attempt().is_some_and(is_broken))
     }
 }
 
@@ -82,7 +81,11 @@ impl World {
             let source = self.source.borrow();
             assert!(!source.fences().is_empty(), "the two clusters never both accept writes");
             let revision = source.machine.revision();
-            assert_eq!(revision, following.promoted_at, "the follower has the source's last write");
+            assert_eq!(
+                revision,
+                following.promoted_at(),
+                "the follower has the source's last write"
+            );
         }
     }
 
@@ -109,14 +112,14 @@ impl World {
         self.count_step(step, is_applied, before);
         self.check_single_primary();
         let own = self.follower().committed.borrow();
-        let difference = &own.following.difference;
+        let difference = own.following.difference().unwrap_or_default();
         if self.rules.borrow().expects_difference {
             return;
         }
         assert!(difference.is_empty(), "no false difference is reported: {difference}");
         match step {
             _ if !is_applied => {}
-            Step::Copy(_) if own.following.partial.is_none() => {
+            Step::Copy(_) if own.following.partial().is_none() => {
                 self.check_keys(own.store.as_view(), own.revision());
                 self.rules.borrow_mut().whole_revision = own.revision();
             }
@@ -200,7 +203,7 @@ impl World {
 
     fn check_takeover(&self, own: &Machine) {
         let kept = self.rules.borrow().whole_revision;
-        assert_eq!(own.following.promoted_at, kept, "a takeover keeps the last whole state");
+        assert_eq!(own.following.promoted_at(), kept, "a takeover keeps the last whole state");
         self.check_keys(own.store.as_view(), kept);
         assert!(own.revision() >= kept + SKIPPED_REVISIONS, "no revision of the source is reused");
         assert_eq!(own.store.compacted(), own.revision(), "undone changes cannot be read");
@@ -209,15 +212,15 @@ impl World {
     fn count_step(&self, step: &Step, is_applied: bool, before: &Following) {
         let after = self.follower().following();
         let has_whole_state = self.rules.borrow().whole_revision > 0;
-        let was_promoting = before.phase() == Phase::Promoting;
+        let was_promoting = before.stage() == Some(Stage::Promoting);
         self.reach(match step {
             Step::Copy(_) if !is_applied => "stale batch is void",
             Step::Promote(_) if !is_applied => "late promotion is void",
             Step::Abort(_) if !is_applied && after.is_primary() => "abort loses to the promotion",
             _ if !is_applied => return,
             Step::Copy(_) if after.jumps > before.jumps && has_whole_state => "copied again",
-            Step::Copy(_) if after.partial.is_some() && !after.is_copying() => "partial events",
-            Step::EndSession(_) if before.partial.is_some() && has_whole_state => {
+            Step::Copy(_) if after.partial().is_some() && !after.is_copying() => "partial events",
+            Step::EndSession(_) if before.partial().is_some() && has_whole_state => {
                 "copy interrupted"
             }
             Step::NoteUserChange(_) if was_promoting => "change of users undoes a promotion",
@@ -233,8 +236,8 @@ impl World {
 
 /// Compares a member with the committed state, if it is as far. Unlike that state, it sweeps.
 pub fn check_member(member: &Machine, committed: &Machine) {
-    let position = |it: &Machine| (it.revision(), it.following.partial, it.following.jumps);
-    if member.following.partial.is_none() && position(member) == position(committed) {
+    let position = |it: &Machine| (it.revision(), it.following.partial(), it.following.jumps);
+    if member.following.partial().is_none() && position(member) == position(committed) {
         let (own, committed) = (member.store.as_view(), committed.store.as_view());
         assert!(keys(own, 0) == keys(committed, 0), "members have the same keys");
     }

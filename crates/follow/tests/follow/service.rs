@@ -97,6 +97,7 @@ impl SimHost {
             "Fence" => {
                 follow::serve_fence(self, decode(request), true).await.map(|()| Vec::new())?
             }
+            "Report" => follow::serve_report(self, decode(request)).await.map(|()| Vec::new())?,
             "Alarm" | "QuotaList" | "RatesList" => Vec::new(),
             method => {
                 if is_linearizable(method, &request) {
@@ -114,7 +115,7 @@ impl SimHost {
     /// Returns this member's state, unless it is in the middle of a copy.
     pub fn responder(&self) -> Result<Responder, Status> {
         let follow::State { cluster, store } = self.state();
-        if cluster.following.partial.is_some() {
+        if cluster.following.partial().is_some() {
             return Err(Status::unavailable("the source is being copied"));
         }
         let (cluster_id, auth) = (self.cluster_id(), Arc::clone(&cluster.auth));

@@ -73,7 +73,7 @@ impl Source {
     }
 
     pub fn fences(&self) -> Vec<u64> {
-        self.alarms.iter().chain(&self.machine.following.fences).copied().collect()
+        self.alarms.iter().chain(self.machine.following.fences()).copied().collect()
     }
 
     /// Keeps a member at its present state until a time, or until it serves a linearizable read.

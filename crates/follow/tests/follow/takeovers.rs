@@ -68,9 +68,9 @@ async fn until_copied(world: &World, entries_min: u64, keys_min: u64) {
     let (entries, last) = (Cell::new(0), world.source.borrow().machine.revision());
     let copied = world.follower().until(|following| {
         let own = world.follower().committed.borrow();
-        entries.set(entries.get() + u64::from(following.partial.is_some()));
+        entries.set(entries.get() + u64::from(following.partial().is_some()));
         entries.get() >= entries_min && own.store.as_view().keys() >= keys_min
-            || following.partial.is_none() && own.revision() == last
+            || following.partial().is_none() && own.revision() == last
     });
     timeout(Duration::from_secs(60), copied).await.expect("the follower copies the source");
 }

@@ -47,8 +47,8 @@ pub struct StatusResponse {
     /// The ids of the fences; 0 is an operator's.
     #[prost(uint64, repeated, tag = "13")]
     pub fences: ::prost::alloc::vec::Vec<u64>,
-    /// Rises with each promotion. Of two clusters that accept writes, the one with
-    /// the lower generation is fenced.
+    /// Rises with each promotion. Of two clusters that claim each other's place, the
+    /// one with the lower generation is fenced.
     #[prost(int64, tag = "14")]
     pub generation: i64,
     /// The cluster that has taken this one's place while this one is fenced, or 0.
@@ -74,7 +74,50 @@ pub struct StatusResponse {
     /// no URL at which to fence it. `follow stop` clears this.
     #[prost(bool, tag = "21")]
     pub is_source_unwatched: bool,
+    /// The identity of the data's history; 0 below feature level 20.
+    #[prost(fixed64, tag = "22")]
+    pub history: u64,
+    /// That history with its ancestors, in a format that only members read.
+    #[prost(bytes = "bytes", tag = "23")]
+    pub ancestry: ::prost::bytes::Bytes,
+    /// The last revision that a detached cluster has from its source; otherwise 0.
+    #[prost(int64, tag = "24")]
+    pub detached_revision: i64,
+    /// Whether the cluster is a trial restore.
+    #[prost(bool, tag = "25")]
+    pub is_trial: bool,
+    /// The clusters that follow this one.
+    #[prost(message, repeated, tag = "26")]
+    pub standbys: ::prost::alloc::vec::Vec<Standby>,
+    /// The things that may affect clients, and that prevent nothing.
+    #[prost(string, repeated, tag = "27")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Standby {
+    #[prost(uint64, tag = "1")]
+    pub cluster_id: u64,
+    #[prost(string, repeated, tag = "2")]
+    pub client_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The time since it last reported to the responding member, or since that has
+    /// started. A standby reports to one member of its source.
+    #[prost(uint64, tag = "3")]
+    pub silent_milliseconds: u64,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StandbyReport {
+    #[prost(uint64, tag = "1")]
+    pub cluster_id: u64,
+    #[prost(string, repeated, tag = "2")]
+    pub client_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "3")]
+    pub has_left: bool,
+}
+#[non_exhaustive]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StandbyReportResponse {}
 /// The random number with which a leader began its term. Two logs whose last
 /// marks up to an index are equal have the same entries up to there.
 #[non_exhaustive]
@@ -146,7 +189,7 @@ pub struct FenceResponse {}
 pub struct RunRequest {
     #[prost(enumeration = "Operation", tag = "1")]
     pub operation: i32,
-    /// Stops a promotion or a restart after its checks.
+    /// Stops an operation that changes the cluster's role after its checks.
     #[prost(bool, tag = "2")]
     pub is_dry_run: bool,
 }
@@ -183,7 +226,7 @@ pub struct RunResponse {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum State {
-    /// The cluster accepts writes, and has never followed another.
+    /// The cluster accepts writes, and has not replaced another.
     Primary = 0,
     /// It reads a snapshot of its source.
     Copying = 1,
@@ -248,6 +291,10 @@ pub enum Operation {
     /// Makes all members relay their clients to the source, or ends that.
     RelayOn = 7,
     RelayOff = 8,
+    /// Makes a standby an independent cluster that accepts writes.
+    Detach = 9,
+    /// Gives up the claims of a promoted cluster, which is then independent too.
+    Withdraw = 10,
 }
 impl Operation {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -265,6 +312,8 @@ impl Operation {
             Self::Stop => "STOP",
             Self::RelayOn => "RELAY_ON",
             Self::RelayOff => "RELAY_OFF",
+            Self::Detach => "DETACH",
+            Self::Withdraw => "WITHDRAW",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -279,6 +328,8 @@ impl Operation {
             "STOP" => Some(Self::Stop),
             "RELAY_ON" => Some(Self::RelayOn),
             "RELAY_OFF" => Some(Self::RelayOff),
+            "DETACH" => Some(Self::Detach),
+            "WITHDRAW" => Some(Self::Withdraw),
             _ => None,
         }
     }
@@ -720,6 +771,298 @@ pub mod follow_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "raftkv.follow.v1.Follow";
     impl<T> tonic::server::NamedService for FollowServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+#[cfg(feature = "grpc")]
+pub mod standbys_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// A standby calls this at its source. It needs the role `root`.
+    #[derive(Debug, Clone)]
+    pub struct StandbysClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> StandbysClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> StandbysClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            StandbysClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Reports that the caller follows this cluster, or has left it for good.
+        pub async fn report(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StandbyReport>,
+        ) -> std::result::Result<
+            tonic::Response<super::StandbyReportResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftkv.follow.v1.Standbys/Report",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftkv.follow.v1.Standbys", "Report"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+#[cfg(feature = "grpc")]
+pub mod standbys_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with StandbysServer.
+    #[async_trait]
+    pub trait Standbys: std::marker::Send + std::marker::Sync + 'static {
+        /// Reports that the caller follows this cluster, or has left it for good.
+        async fn report(
+            &self,
+            request: tonic::Request<super::StandbyReport>,
+        ) -> std::result::Result<
+            tonic::Response<super::StandbyReportResponse>,
+            tonic::Status,
+        >;
+    }
+    /// A standby calls this at its source. It needs the role `root`.
+    #[derive(Debug)]
+    pub struct StandbysServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> StandbysServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for StandbysServer<T>
+    where
+        T: Standbys,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/raftkv.follow.v1.Standbys/Report" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportSvc<T: Standbys>(pub Arc<T>);
+                    impl<T: Standbys> tonic::server::UnaryService<super::StandbyReport>
+                    for ReportSvc<T> {
+                        type Response = super::StandbyReportResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::StandbyReport>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Standbys>::report(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for StandbysServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "raftkv.follow.v1.Standbys";
+    impl<T> tonic::server::NamedService for StandbysServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -36,6 +36,14 @@ pub struct HealthReport {
     /// reserved. It is another one if that came first, and otherwise 0 on a refusal.
     #[prost(uint64, tag = "6")]
     pub reserved: u64,
+    /// A random identity that only the members of one cluster share, until it is
+    /// restored or recovered; 0 if it is not known, as below feature level 20.
+    #[prost(fixed64, tag = "7")]
+    pub identity: u64,
+    /// The number of the log's history; 0 if it is not known. Members that were
+    /// restored from the same data with the same flags have the same one.
+    #[prost(fixed64, tag = "8")]
+    pub history_number: u64,
 }
 #[non_exhaustive]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -4,7 +4,7 @@ use super::source::StateFlags;
 use crate::restore::{Interrupt, report_state};
 use cli::Progress;
 use replica::Dataset;
-use snapshot::Encoder;
+use snapshot::{Encoder, Origin};
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
@@ -36,8 +36,9 @@ pub(super) async fn run(Options { file: path, state }: &Options) -> Result<(), S
 
 fn write(dataset: &Dataset, mut file: &File, interrupt: &Interrupt) -> io::Result<()> {
     let level = dataset.source_level.unwrap_or(replica::FeatureLevel::FIRST);
-    let mut encoder =
-        Encoder::new(dataset.store.as_view(), &dataset.auth, dataset.generation, level);
+    let origin =
+        Origin { generation: dataset.generation, ancestry: dataset.ancestry.clone(), level };
+    let mut encoder = Encoder::new(dataset.store.as_view(), &dataset.auth, origin);
     let (mut progress, mut done, total) = (Progress::new("writing"), 0, encoder.database_bytes());
     while done < total {
         interrupt.check()?;

@@ -1,21 +1,24 @@
 //! Opens the archive that a command names, chooses a history, and loads a state from it.
 
-use super::list;
-use archive::{Archive, Catalog, History, Keys, Loaded, Location, Point, Query, cluster_of};
+use super::list::{self, Listed};
+use archive::{Archive, History, Keys, Loaded, Location, Point, Query, cluster_of};
 use cli::{Moment, Progress};
 use std::ffi::OsString;
 use std::io;
 use std::path::Path;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 use store::Revision;
+
+/// The time for a look at an archive that a command can do without.
+const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The flags that name an archive.
 #[derive(Debug, clap::Args)]
 pub struct ArchiveFlags {
-    /// Archive to read: file:///path or s3://bucket/prefix [default: $ETCD_BACKUP_URL]
+    /// Archive to read: file:///path or s3://bucket/prefix [default: $ETCD_BACKUP_URL or $RAFTKV_BACKUP_URL]
     #[arg(long, value_name = "URL", env = "ETCD_BACKUP_URL", hide_env = true)]
     backup_url: Option<String>,
-    /// File with the keys of an encrypted archive [default: $ETCD_BACKUP_KEY_FILE]
+    /// File with the keys of an encrypted archive [default: $ETCD_BACKUP_KEY_FILE or $RAFTKV_BACKUP_KEY_FILE]
     #[arg(long, value_name = "FILE", env = "ETCD_BACKUP_KEY_FILE", hide_env = true)]
     backup_key_file: Option<OsString>,
 }
@@ -48,12 +51,27 @@ pub(super) struct Source {
 
 impl ArchiveFlags {
     pub(super) fn open(&self) -> Result<Source, String> {
-        let url = self.backup_url.as_deref().filter(|url| !url.is_empty());
-        let url = url.ok_or("no archive is named; give --backup-url, or set ETCD_BACKUP_URL")?;
-        Source::open(
-            url,
-            self.backup_key_file.as_deref().filter(|it| !it.is_empty()).map(Path::new),
-        )
+        let url =
+            self.url().ok_or("no archive is named; give --backup-url, or set ETCD_BACKUP_URL")?;
+        let key_file = cli::or_variable(self.backup_key_file.as_ref(), cli::BACKUP_KEY_FILE);
+        Source::open(&url.to_string_lossy(), key_file.as_deref().map(Path::new))
+    }
+
+    /// Returns the highest revision in the archive; 0 if none is named.
+    ///
+    /// # Errors
+    /// When it cannot be listed at once. A restore from a file must not wait for it.
+    pub async fn highest_revision(&self) -> Result<i64, String> {
+        if self.url().is_none() {
+            return Ok(0);
+        }
+        let highest =
+            tokio::time::timeout(OPTIONAL_TIMEOUT, async { self.open()?.highest_revision().await });
+        highest.await.map_err(|_| "the archive does not respond".to_owned())?
+    }
+
+    fn url(&self) -> Option<OsString> {
+        cli::or_variable(self.backup_url.as_ref(), cli::BACKUP_URL)
     }
 }
 
@@ -90,11 +108,17 @@ impl Source {
     }
 
     /// Returns all histories with their contents, oldest first.
-    pub(super) async fn catalogs(&self) -> Result<Vec<(String, Catalog)>, String> {
+    pub(super) async fn catalogs(&self) -> Result<Vec<Listed>, String> {
         let mut catalogs = Vec::new();
         for history in self.all().await? {
             let catalog = self.located(history.catalog(&mut show_progress()).await)?;
-            catalogs.push((history.name().to_owned(), catalog));
+            let (ancestry, members) = history.authors().await.unwrap_or_default();
+            catalogs.push(Listed {
+                name: history.name().to_owned(),
+                catalog,
+                identity: ancestry.id(),
+                members,
+            });
         }
         Ok(catalogs)
     }
@@ -190,7 +214,7 @@ impl Source {
         point: Point,
     ) -> Result<bool, String> {
         Ok(matches!(point, Point::Time(second) if later.began_after(second))
-            && cluster_of(later.name()) == cluster_of(first.name())
+            && descends_from(later, first).await
             && !self.located(later.replaces_another().await)?)
     }
 
@@ -198,8 +222,8 @@ impl Source {
     async fn warn_if_left(&self, history: &History) {
         for other in self.all().await.unwrap_or_default() {
             if other.name() > history.name()
-                && cluster_of(other.name()) == cluster_of(history.name())
                 && other.replaces_another().await.unwrap_or(false)
+                && descends_from(&other, history).await
             {
                 cli::print_error(format_args!(
                     "Warning: a cluster with the same id could not continue its history, and began {}. \
@@ -223,6 +247,16 @@ impl Source {
     async fn choice(&self, cause: &str) -> String {
         let listed = self.catalogs().await.map_or_else(|error| error, |all| list::as_text(&all));
         format!("{cause}; choose one with --history:\n{}", listed.trim_end())
+    }
+}
+
+/// Returns whether a history's data comes from an earlier one. Without identities, equal cluster ids count.
+async fn descends_from(later: &History, earlier: &History) -> bool {
+    match (later.authors().await, earlier.authors().await) {
+        (Some((later, _)), Some((earlier, _))) if later.has_ancestors() && earlier.id() != 0 => {
+            later.includes(earlier.id(), 0) || later.includes(earlier.founding(), 0)
+        }
+        _ => cluster_of(later.name()) == cluster_of(earlier.name()),
     }
 }
 

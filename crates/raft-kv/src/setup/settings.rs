@@ -65,8 +65,10 @@ export ETCDCTL_KEY="$raft_kv_folder/{stem}.key"
 "#
     );
     if let Some(url) = backup_url {
-        text += &assignments("export ", &[("ETCD_BACKUP_URL", url)])?;
-        text += "export ETCD_BACKUP_KEY_FILE=\"$raft_kv_folder/backup.key\"\n";
+        // A server that is started in this shell would upload to the archive in `ETCD_BACKUP_URL`.
+        text += "unset ETCD_BACKUP_URL ETCD_BACKUP_KEY_FILE\n";
+        text += &assignments("export ", &[(cli::BACKUP_URL, url)])?;
+        text += &format!("export {}=\"$raft_kv_folder/backup.key\"\n", cli::BACKUP_KEY_FILE);
     }
     Ok(text)
 }

@@ -7,6 +7,7 @@ mod restored;
 mod s3;
 mod snapshots;
 mod stores;
+mod trials;
 mod undelete;
 
 use std::fs;

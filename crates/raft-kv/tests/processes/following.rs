@@ -9,6 +9,7 @@ mod logins;
 mod lost_writes;
 mod promotion_checks;
 mod proxy;
+mod rehearsals;
 mod relay;
 mod standby;
 mod switchover;
@@ -29,6 +30,23 @@ use crate::support::kv::{Connection, get_request};
 use crate::support::peer;
 use crate::support::site::{PASSWORD, RELAY, Site, put};
 use crate::support::store::{self, until};
+
+const FAIL_OVER: &str = "follow promote --source-lost --yes";
+
+/// Starts a primary with the key `key-a` and the credentials for a switchover, and its standby.
+async fn pair(primary_size: usize, standby_size: usize) -> (Site, Site) {
+    pair_with(primary_size, standby_size, &[]).await
+}
+
+async fn pair_with(primary_size: usize, standby_size: usize, flags: &[&str]) -> (Site, Site) {
+    let mut primary = Site::source(Kind::RaftKv, primary_size, None).await;
+    primary.kill();
+    give_credentials(&mut primary);
+    primary.start();
+    primary.succeeds("put key-a first").await;
+    let standby = primary.start_follower(standby_size, flags).await;
+    (primary, standby)
+}
 
 /// Returns the programs of etcd 3.4 to 3.7.
 fn programs() -> Vec<PathBuf> {

@@ -9,6 +9,7 @@ use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, Pace};
 use crate::disk::storage::{data_file_bytes, entry_id};
 use crate::state::auth::Auth;
 use crate::state::cluster::ClusterState;
+use crate::state::cluster::ancestry::Ancestry;
 use crate::state::cluster::following::Following;
 use crate::state::cluster::members::{Member, Members, VERSIONS_SKIPPED};
 use crate::state::feature_level::FeatureLevel;
@@ -30,6 +31,8 @@ pub struct Dataset {
     pub auth: Auth,
     /// See [`Following::generation`].
     pub generation: i64,
+    /// The history of the data. A caller that raises the revision [ends](Ancestry::refound) it first.
+    pub ancestry: Ancestry,
     /// A feature level that the source had reached; `None` for a new cluster.
     pub source_level: Option<FeatureLevel>,
 }
@@ -38,7 +41,9 @@ impl Dataset {
     /// Returns the level at which the cluster starts. It exceeds the source's only as far as the
     /// data needs, so that `--hold-upgrade` keeps the way back to the previous release.
     pub fn first_level(&self) -> FeatureLevel {
-        let needed = if self.generation > 0 {
+        let needed = if self.ancestry != Ancestry::default() {
+            FeatureLevel::HISTORIES
+        } else if self.generation > 0 {
             FeatureLevel::SWITCHOVER
         } else if self.store.as_view().cache().inherited().is_empty() {
             FeatureLevel::RESTORED_MIN
@@ -61,7 +66,7 @@ pub fn found_cluster<D: Disk>(
     (locked, disk): (&LockedDisk<D>, impl Disk),
     (identity, options): (Identity, Options),
     founders: Vec<Member>,
-    dataset: Dataset,
+    mut dataset: Dataset,
     term_min: Term,
     pace: Pace<'_>,
 ) -> io::Result<Members> {
@@ -69,8 +74,12 @@ pub fn found_cluster<D: Disk>(
     let membership = Some(Membership::new(founders.iter().map(|member| member.id)));
     // As in a forced new cluster, this version tells the old members that these were not wiped.
     let members = Members { version: VERSIONS_SKIPPED, ..Members::first(founders) };
+    if dataset.ancestry.id() != 0 {
+        dataset.ancestry.refound(dataset.store.revision().0, false);
+    }
     let cluster = ClusterState {
         feature_level: dataset.first_level(),
+        ancestry: dataset.ancestry,
         members: members.clone(),
         auth: Arc::new(dataset.auth.for_new_history()),
         following: Following::restored(dataset.generation),

@@ -146,7 +146,7 @@ impl Replay {
 
     /// Returns the last revision that a standby had whole, if it is in the middle of a copy; 0 for none.
     pub fn whole_revision(&self) -> Option<i64> {
-        self.state.cluster().following.partial.map(|partial| partial.whole_revision)
+        self.state.cluster().following.partial().map(|partial| partial.whole_revision)
     }
 
     /// Returns what a restore carries over. It shares the memory of the store.
@@ -155,7 +155,14 @@ impl Replay {
         let following = &self.state.cluster().following;
         let (store, generation) =
             (following.whole(self.state.copy_store()), following.generation());
-        Dataset { store, auth, generation, source_level: Some(self.state.feature_level()) }
+        let ancestry = self.state.cluster().ancestry.clone();
+        Dataset {
+            store,
+            auth,
+            generation,
+            ancestry,
+            source_level: Some(self.state.feature_level()),
+        }
     }
 }
 

@@ -126,6 +126,12 @@ impl CheckpointManifest {
         partial.is_some_and(|it| it.whole_revision == 0)
     }
 
+    /// Returns the history of the data, and the members that had ever started.
+    pub fn authors(&self) -> (crate::Ancestry, Vec<crate::Member>) {
+        let started = self.decoded.members.iter().filter(|it| !it.name.is_empty());
+        (self.decoded.ancestry.clone().into(), started.map(crate::Member::from).collect())
+    }
+
     /// Iterates over the addresses of the values that the checkpoint lacks.
     pub fn lost(&self) -> impl Iterator<Item = u64> {
         manifest::lost(&self.decoded)

@@ -90,6 +90,8 @@ fn freeze_for(members: &Members, state: &mut StateMachine, base: LogBase) -> Fro
     cluster.members = members.clone();
     cluster.alarms.forget_removed(members);
     cluster.archived = Index(0);
+    let revision = cluster.following.whole_revision(state.revision().0);
+    cluster.ancestry.refound(revision, cluster.ancestry.is_trial());
     if cluster.feature_level >= FeatureLevel::AUTH {
         cluster.auth = Arc::new(cluster.auth.for_new_history());
     }

@@ -44,7 +44,7 @@ impl Replica {
         ReadState {
             view: whole.cloned().unwrap_or_else(|| state.view()),
             is_view_whole: whole.is_some(),
-            partial_copy: state.cluster().following.partial.map(|_| Box::new(state.view())),
+            partial_copy: state.cluster().following.partial().map(|_| Box::new(state.view())),
             status: self.status(),
             has_quorum: self.context.has_quorum(),
             leader_contact: self.context.leader_contact(),

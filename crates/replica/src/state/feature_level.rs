@@ -29,6 +29,7 @@
 //! | 17 | steps that change the source and the relaying of a running cluster, or name its successor |
 //! | 18 | the same; followers commit and read in one round trip, and suspect a silent leader |
 //! | 19 | the same; data files may have compressed values |
+//! | 20 | steps that detach a cluster or list its standbys; histories have identities |
 
 use store::CostLimits;
 
@@ -40,7 +41,7 @@ impl FeatureLevel {
     /// The level at which every log starts.
     pub const FIRST: FeatureLevel = FeatureLevel(1);
     /// The highest level that this release supports.
-    pub const LATEST: FeatureLevel = FeatureLevel(19);
+    pub const LATEST: FeatureLevel = FeatureLevel(20);
     /// The lowest level of a restored cluster, which is the highest of release 0.2.0.
     pub const RESTORED_MIN: FeatureLevel = FeatureLevel(15);
     /// Since this level entries may have layout 2.
@@ -91,6 +92,8 @@ impl FeatureLevel {
     pub const FAST_PATHS: FeatureLevel = FeatureLevel(18);
     /// Since this level the separate values in a data file may be compressed.
     pub const COMPRESSED_VALUES: FeatureLevel = FeatureLevel(19);
+    /// Since this level a history has an [identity](crate::Ancestry), and a cluster may be detached.
+    pub const HISTORIES: FeatureLevel = FeatureLevel(20);
 
     /// Returns the limits of a command's cost at this level, given those of one step.
     pub fn cost_limits(self, one_step: CostLimits) -> CostLimits {

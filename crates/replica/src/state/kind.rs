@@ -146,6 +146,8 @@ request_kinds! {
     TxnWithOrders = 17, MISSING_VALUES, Any, Store, |request| Command::Txn(txn(request));
     /// `raftkv.log.v1.FollowChange`: a step that changes the source, the relaying or the successor.
     Switchover = 18, SWITCHOVER, Any, Following, |it: FollowChange| it.step.ok_or(Malformed);
+    /// `raftkv.log.v1.FollowChange`: a step that detaches the cluster, or lists its standbys.
+    Independence = 19, HISTORIES, Any, Following, |it: FollowChange| it.step.ok_or(Malformed);
 }
 
 /// The members that may propose a kind.

@@ -3,6 +3,7 @@
 use crate::reply::{AlarmKind, Reply};
 use crate::state::auth::{Action, Actor, AuthRefusal, LeaseChecks};
 use crate::state::cluster::following::Following;
+use crate::state::cluster::following::steps::Parts;
 use crate::state::cluster::members::{Member, Members};
 use crate::state::cluster::{ClusterCommand, ClusterState};
 use crate::state::entry::{Header, Origin, Proposal, is_of_level, orders_of, revoked_lease};
@@ -144,7 +145,7 @@ impl StateMachine {
     /// Returns the newest state of the store that readers may see. There is none during the first
     /// copy of another cluster, and after a start within a later one.
     pub(crate) fn whole_view(&self) -> Option<&View> {
-        match self.cluster.following.partial {
+        match self.cluster.following.partial() {
             None => Some(self.store.as_view()),
             Some(_) => self.last_whole.as_ref(),
         }
@@ -152,7 +153,7 @@ impl StateMachine {
 
     /// Keeps that state of the machine that this one replaces.
     pub(crate) fn succeed(&mut self, replaced: &StateMachine) {
-        let partial = self.cluster.following.partial.filter(|it| it.whole_revision > 0);
+        let partial = self.cluster.following.partial().filter(|it| it.whole_revision > 0);
         // The empty store of a new member is no state of the source.
         let whole = replaced.whole_view().filter(|view| view.revision().0 > 1);
         self.last_whole = partial.and(whole).cloned();
@@ -254,6 +255,7 @@ impl StateMachine {
                 let revision = self.revision();
                 Arc::make_mut(&mut self.cluster).times.end_term(revision);
             }
+            self.name_history(entry);
             self.advance_to(entry);
             let members_changed = entry.kind == EntryKind::Membership;
             return Ok(Some(Effect { members_changed, ..Effect::default() }));
@@ -295,6 +297,7 @@ impl StateMachine {
                 Effect { reply: Some(Reply::Defragmented), ..Effect::default() }
             }),
         };
+        self.name_history(entry);
         self.advance_to(entry);
         let malformed = |_| Effect { reply: Some(Reply::Malformed), ..Effect::default() };
         Ok(Some(effect.unwrap_or_else(malformed)))
@@ -341,6 +344,14 @@ impl StateMachine {
     /// Returns a copy of the store.
     pub(crate) fn copy_store(&self) -> Store {
         self.store.copy()
+    }
+
+    /// Names a history that has just begun. The entry is a leader's first, which has its mark, or a
+    /// request, which has the random boot id of a member.
+    fn name_history(&mut self, entry: &Entry) {
+        if self.cluster.ancestry.id() == 0 && self.feature_level() >= FeatureLevel::HISTORIES {
+            Arc::make_mut(&mut self.cluster).ancestry.draw(&entry.payload);
+        }
     }
 
     fn advance_to(&mut self, entry: &Entry) {
@@ -414,16 +425,18 @@ impl StateMachine {
         }
         let before = self.whole_view().cloned();
         let (was_primary, compacted) = (self.cluster.following.is_primary(), self.compacted());
-        let ClusterState { feature_level, following, auth, times, archived, alarms, .. } =
-            Arc::make_mut(&mut self.cluster);
-        let is_applied = following.apply(step, *feature_level, &mut self.store, auth);
+        let ClusterState {
+            feature_level, following, auth, times, archived, alarms, ancestry, ..
+        } = Arc::make_mut(&mut self.cluster);
+        let parts = &mut Parts { level: *feature_level, store: &mut self.store, auth, ancestry };
+        let is_applied = following.apply(step, parts);
         if is_applied && matches!(step, Step::Start(start) if start.discards) {
             following.note_discarded(index);
             (*times, *archived) = Default::default();
             // An alarm waits until space is freed, which a store that was empty before never does.
             alarms.forget_quotas();
         }
-        self.last_whole = following.partial.filter(|it| it.whole_revision > 0).and(before);
+        self.last_whole = following.partial().filter(|it| it.whole_revision > 0).and(before);
         self.is_sweeping |= self.store.compacted() != compacted;
         Effect {
             reply: Some(if is_applied { Reply::Recorded } else { Reply::Void }),

@@ -110,6 +110,8 @@ pub(super) fn report(state: &ReadState, since: Index, follows: bool) -> HealthRe
     report.member_id = state.status.id.0;
     report.leader = state.status.leader.map_or(0, |leader| leader.0);
     report.tolerated_failures = tolerated_failures(&health);
+    (report.identity, report.history_number) =
+        (state.cluster.ancestry.founding(), state.logs.history);
     report.summary = summary(state, &health);
     for (id, verdict) in health.members {
         let mut member = MemberHealth::default();

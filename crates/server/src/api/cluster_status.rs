@@ -187,6 +187,9 @@ fn redact(part: &mut pb::MemberPart) {
         let all = std::mem::take(shown);
         (shown.state, shown.lag_milliseconds) = (all.state, all.lag_milliseconds);
         shown.is_source_unwatched = all.is_source_unwatched;
+        (shown.detached_revision, shown.is_trial) = (all.detached_revision, all.is_trial);
+        shown.standbys = all.standbys;
+        shown.standbys.iter_mut().for_each(|it| it.client_urls.clear());
         if !all.obstacles.is_empty() {
             shown.obstacles.push("there is an obstacle that only administrators see".to_owned());
         }

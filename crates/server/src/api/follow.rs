@@ -42,6 +42,19 @@ pub(super) const RPCS: &[Rpc] = &[
     .about(Kind::Administration, super::subjects::follow_operation),
 ];
 
+/// The RPCs of `raftkv.follow.v1.Standbys`.
+pub(super) const STANDBY_RPCS: &[Rpc] =
+    &[Rpc::unary("Report", Rule::Admin, &[], |service, _, message, call| {
+        let service = Arc::clone(service);
+        call.answer_in_task(message, move |report: pb::StandbyReport| async move {
+            let listed = Arc::clone(&service.published.load().cluster);
+            service.follower.standbys().note(report.cluster_id, &listed.following.standbys);
+            let served = follow::serve_report(&service.follow_host(), report).await;
+            served.map(|()| pb::StandbyReportResponse::default())
+        });
+    })
+    .about(Kind::Other, |_, _| ())];
+
 impl Shared {
     /// Describes the state of following at this member.
     pub(super) fn follow_status(&self) -> pb::StatusResponse {

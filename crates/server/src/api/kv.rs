@@ -308,6 +308,11 @@ enum Consistency {
     Linearizable,
 }
 
+/// Returns whether a range request is serializable.
+pub(super) fn is_serializable_range(message: &Bytes) -> bool {
+    decode::<pb::RangeRequest>(message.clone()).is_ok_and(|it| it.serializable)
+}
+
 fn checked_range(message: Bytes) -> Result<(Range, Consistency), Status> {
     let request: pb::RangeRequest = decode(message)?;
     let consistency =

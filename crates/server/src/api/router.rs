@@ -36,6 +36,7 @@ const SERVICES: &[(&str, Scope, &[Rpc])] = &[
     ("raftkv.keys.v1.Keys", Scope::Browsing, keys::RPCS),
     ("raftkv.sharing.v1.Sharing", Scope::Own, sharing::RPCS),
     ("raftkv.follow.v1.Follow", Scope::Following, follow::RPCS),
+    ("raftkv.follow.v1.Standbys", Scope::Following, follow::STANDBY_RPCS),
     ("raftkv.upgrade.v1.Upgrade", Scope::Own, upgrade::RPCS),
     ("grpc.health.v1.Health", Scope::Own, health::RPCS),
 ];
@@ -151,7 +152,8 @@ fn route_while_following(
 }
 
 impl Shared {
-    /// Serves a unary call that the source has not applied, because this cluster has taken over.
+    /// Serves a unary call that the source has not applied, because it is lost or this cluster has
+    /// taken over.
     pub(super) fn serve_here(
         self: &Arc<Self>,
         rpc: &Rpc,

@@ -65,13 +65,12 @@ impl Shared {
             let (view, hold) = (&published.view, Hold::default());
             view.charge_to(&hold);
             let cluster = &published.cluster;
-            let encoder = Encoder::while_wanted(
-                view,
-                &cluster.auth,
-                cluster.following.generation(),
-                cluster.feature_level,
-                is_wanted,
-            );
+            let origin = snapshot::Origin {
+                generation: cluster.following.generation(),
+                ancestry: cluster.ancestry.clone(),
+                level: cluster.feature_level,
+            };
+            let encoder = Encoder::while_wanted(view, &cluster.auth, origin, is_wanted);
             let encoder = Box::new(encoder.ok_or_else(status::deadline)?);
             Ok::<_, Status>((encoder, view.revision().0, hold))
         };

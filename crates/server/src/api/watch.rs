@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use store::{Hold, Unreadable};
 use tokio::time::Sleep;
-use tonic::Status;
+use tonic::{Code, Status};
 use watchers::{LongResponse, Next, Now, Response, Step, WATCHER_BYTES};
 
 /// The RPCs of `etcdserverpb.Watch`.
@@ -215,7 +215,7 @@ impl WatchCall {
     ) -> Result<(), Status> {
         let (mut request, mut taken, mut has_caught_up) = (first, 0, false);
         loop {
-            if let Some(answer) = self.answer(decode(request)?, &mut has_caught_up).await {
+            if let Some(answer) = self.answer(decode(request)?, &mut has_caught_up).await? {
                 batch.push(&answer, &[]);
             }
             taken += 1;
@@ -235,9 +235,9 @@ impl WatchCall {
         &mut self,
         request: pb::WatchRequest,
         has_caught_up: &mut bool,
-    ) -> Option<pb::WatchResponse> {
+    ) -> Result<Option<pb::WatchResponse>, Status> {
         let Some(RequestUnion::CreateRequest(create)) = request.request_union.clone() else {
-            return self.handle(request);
+            return Ok(self.handle(request));
         };
         let mut allowed = self.access.allow(&self.service, &self.service.published.load(), &create);
         if allowed.is_err() && !std::mem::replace(has_caught_up, true) {
@@ -251,16 +251,22 @@ impl WatchCall {
         let bytes = WATCHER_BYTES + create.key.len() + create.range_end.len();
         let account = &self.responses.budget.account;
         let cancel_reason = match allowed {
+            // clientv3 closes a watch whose token is refused, but logs in again for a new stream.
+            Err(it) if it.code() == Code::Unauthenticated && self.service.has_just_relayed() => {
+                return Err(Status::unavailable(
+                    "raft-kv: the token may be the old source's; log in again",
+                ));
+            }
             Err(status) => denial_reason(&status),
             Ok(()) if account.make_room(Resource::Watchers, bytes, Priority::Normal).await => {
                 if create.progress_notify && self.notify_at.is_none() {
                     self.notify_at = Some(Box::pin(tokio::time::sleep(self.notify_interval())));
                 }
-                return self.handle(request);
+                return Ok(self.handle(request));
             }
             Ok(()) => status::busy().message().to_owned(),
         };
-        Some(refusal(self.service.header_of(&self.service.published.load()), cancel_reason))
+        Ok(Some(refusal(self.service.header_of(&self.service.published.load()), cancel_reason)))
     }
 
     fn handle(&mut self, request: pb::WatchRequest) -> Option<pb::WatchResponse> {

@@ -428,6 +428,8 @@ pub const VERIFY_TIMEOUT: Duration = Duration::from_secs(3);
 pub const RESERVATION_TIME: Duration = Duration::from_secs(60);
 /// Interval at which their confirmations are checked.
 pub const VERIFY_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// For this time after a promotion, a relay asks a watcher with an invalid token to log in again.
+pub const FOREIGN_TOKEN_TIME: Duration = Duration::from_secs(60);
 /// A disk without writes is probed at this interval, so that a stall shows in an idle cluster too.
 pub const DISK_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 

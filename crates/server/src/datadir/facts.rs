@@ -5,7 +5,7 @@ use crate::datadir::exclusion;
 use crate::datadir::foreign_files::{self, Foreign};
 use crate::datadir::layout::DataDir;
 use crate::datadir::rebuild::{Rebuilt, rebuild};
-use crate::datadir::text_files::{FORCED, read_members};
+use crate::datadir::text_files::{FORCED, RESTORED, read_members};
 use replica::{Exclusion, Member};
 use std::io;
 use wal::{FileDisk, LockedDisk};
@@ -27,8 +27,17 @@ pub struct LogFacts {
     pub members: StoredMembers,
     /// The reason and the message, if the cluster has excluded this log.
     pub exclusion: Option<(Exclusion, String)>,
-    /// Whether `--force-new-cluster` acted at an earlier start, and was given ever since.
-    pub was_forced: bool,
+    /// The event since which every start has had `--force-new-cluster`.
+    pub forced_since: Option<ForcedSince>,
+}
+
+/// An event after which `--force-new-cluster` may have been forgotten in the flags.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ForcedSince {
+    /// The flag has acted, or an earlier release has restored the directory.
+    EarlierStart,
+    /// The directory was restored as one of several members.
+    Restore,
 }
 
 /// The cluster that a directory describes. `fault` says what is wrong with the file `MEMBERS`.
@@ -67,7 +76,14 @@ impl DirectoryFacts {
             Ok(None) => rebuilt("MEMBERS is missing".to_owned()),
             Err(error) => rebuilt(error.to_string()),
         };
-        let (exclusion, was_forced) = (exclusion::read(dir), path.join(FORCED).exists());
-        DirectoryFacts::Log(Box::new(LogFacts { members, exclusion, was_forced }))
+        let forced_since = match std::fs::read(path.join(FORCED)) {
+            Ok(text) if text == RESTORED.as_bytes() => Some(ForcedSince::Restore),
+            _ => path.join(FORCED).exists().then_some(ForcedSince::EarlierStart),
+        };
+        DirectoryFacts::Log(Box::new(LogFacts {
+            members,
+            exclusion: exclusion::read(dir),
+            forced_since,
+        }))
     }
 }

@@ -27,6 +27,8 @@ const ADVERTISED: &str = "ADVERTISED";
 const ADVERTISED_TITLE: &str = "raft-kv advertised 1\n";
 /// The file that says that `--force-new-cluster` has had its effect, and was given at each start since.
 pub const FORCED: &str = "FORCED";
+/// The contents of that file after a restore of several members. Otherwise it is empty.
+pub const RESTORED: &str = "restored\n";
 /// The text files of a member. Each begins with `raft-kv`.
 pub(super) const TEXT_FILES: [&str; 3] = [MEMBERS, UNFINISHED, ADVERTISED];
 

@@ -23,6 +23,7 @@ use crate::net::connections::resolver;
 use crate::net::key_material::KeyMaterial;
 use crate::node::peers::founding;
 use crate::settings::{Config, ConfigError, Discovery};
+use std::path::Path;
 use std::{fs, io};
 use wal::{FileDisk, Lockable as _, LockedDisk};
 
@@ -58,10 +59,16 @@ impl Execution<'_> {
             }
             Action::Join(joining) => self.join(joining),
             Action::Resume(cluster) => {
-                self.wait(moving::check_not_running(self.config, &cluster, &self.addresses))??;
+                let check = moving::check_not_running(
+                    self.config,
+                    (&cluster, &self.dir.files),
+                    &self.addresses,
+                );
+                self.wait(check)??;
                 self.bind(&cluster).map(|sockets| (cluster, sockets))
             }
-            Action::Force(cluster) => self.force(cluster),
+            Action::Force(cluster) => self.force(cluster, None),
+            Action::ForceRestored(cluster) => self.force(cluster, Some(&self.dir.files.clone())),
         }
     }
 
@@ -140,9 +147,13 @@ impl Execution<'_> {
         Ok((cluster, sockets))
     }
 
-    fn force(&mut self, mut cluster: Cluster) -> Result<(Cluster, Sockets), StartError> {
+    fn force(
+        &mut self,
+        mut cluster: Cluster,
+        restored: Option<&Path>,
+    ) -> Result<(Cluster, Sockets), StartError> {
         if let Some(why) = new_cluster::check_all_stopped(
-            &cluster,
+            (&cluster, restored),
             &self.addresses,
             &self.config.bootstrap.advertised,
             self.cancelled,

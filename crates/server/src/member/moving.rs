@@ -15,13 +15,14 @@ use crate::member::start_error::StartError;
 use crate::net::addresses::PeerAddresses;
 use crate::net::dialer::Dialer;
 use crate::node::peers::Outgoing;
-use crate::node::peers::probes::member_at;
+use crate::node::peers::probes::{has_other_history, member_at};
 use crate::node::setup::Setup;
 use crate::node::shared::Shared;
 use crate::settings::Config;
 use raft::NodeId;
 use replica::{MemberHistory, Members};
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 use tasks::join_few;
 use tracing::{info, warn};
@@ -34,7 +35,7 @@ use wal::FileDisk;
 /// When a process with this member's id responds at its address.
 pub async fn check_not_running(
     config: &Config,
-    cluster: &Cluster,
+    (cluster, files): (&Cluster, &Path),
     addresses: &PeerAddresses,
 ) -> Result<(), StartError> {
     let members = &cluster.known;
@@ -42,12 +43,17 @@ pub async fn check_not_running(
     let advertised = config.bootstrap.advertised_in(cluster);
     let has_moved = advertised.is_some_and(|urls| !are_equal(urls, &peer_urls(own)));
     // Unrelated one-member clusters that keep the default peer URL all have the same ids.
-    if members.present().count() == 1 && !has_moved {
+    let is_sole = members.present().count() == 1;
+    if is_sole && !has_moved {
         return Ok(());
     }
     let urls = addresses.of(own);
     let found = join_few(urls.iter().map(|url| member_at(&addresses.dialer, url))).await;
     match urls.into_iter().zip(found).find(|(_, found)| *found == Some(own.id)) {
+        // A restore for a drill has the same ids, and no peer that it could disturb.
+        Some((url, _)) if is_sole && has_other_history(&addresses.dialer, &url, files).await => {
+            Ok(())
+        }
         Some((url, _)) => Err(StartError::RunsElsewhere { member: label(members, own.id), url }),
         None => Ok(()),
     }

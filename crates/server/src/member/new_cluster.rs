@@ -10,7 +10,7 @@ use crate::member::cancel::unless_cancelled;
 use crate::member::join;
 use crate::member::start_error::StartError;
 use crate::net::addresses::PeerAddresses;
-use crate::node::peers::probes::{Found, Probe, probe_all};
+use crate::node::peers::probes::{Found, Probe, has_other_history, probe_all};
 use raft::Term;
 use replica::{Report, diagnose};
 use std::os::unix::fs::FileExt as _;
@@ -131,12 +131,12 @@ pub fn unchecked_members(cluster: &Cluster, addresses: &PeerAddresses) -> Option
 /// Checks that no member runs, this one included, because the directory may be a copy. A member
 /// without a leader counts, because it may have one in a moment. Returns a message if a failing
 /// name server leaves a member unchecked. One that lacks a name which this member still advertises
-/// counts as failing.
+/// counts as failing. Members with another history than the `restored` files do not count.
 ///
 /// # Errors
 /// When a member runs, or a process at its address cannot be told from it.
 pub fn check_all_stopped(
-    cluster: &Cluster,
+    (cluster, restored): (&Cluster, Option<&Path>),
     addresses: &PeerAddresses,
     advertised: &[Url],
     cancelled: &dyn Fn() -> bool,
@@ -150,6 +150,11 @@ pub fn check_all_stopped(
         Some(format!("cannot check that member {} has stopped ({why})", label(members, id)))
     };
     for Probe { member, url, found } in probes {
+        if let (Found::Member(_), Some(files)) = (&found, restored)
+            && unless_cancelled(has_other_history(&addresses.dialer, &url, files), cancelled)?
+        {
+            continue;
+        }
         match found {
             // Members may have exchanged addresses.
             Found::Member(id) if members.get(id).is_some() => return still_runs(id),

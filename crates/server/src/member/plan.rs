@@ -7,7 +7,7 @@ mod tests;
 
 use crate::base::cluster::{Cluster, Join, label, peer_urls};
 use crate::base::urls::{Url, are_equal};
-use crate::datadir::facts::{DirectoryFacts, LogFacts, StoredMembers};
+use crate::datadir::facts::{DirectoryFacts, ForcedSince, LogFacts, StoredMembers};
 use crate::datadir::rebuild::Rebuilt;
 use crate::member::start_error::StartError;
 use crate::settings::bootstrap::{Bootstrap, Founders, Source};
@@ -43,6 +43,8 @@ pub(super) enum Action {
     Resume(Cluster),
     /// Makes the member of the log the only one of a new cluster.
     Force(Cluster),
+    /// Does the same to a restored log, beside which the members of the backup's cluster may run.
+    ForceRestored(Cluster),
 }
 
 /// A request to running members.
@@ -103,12 +105,11 @@ fn later_start(
     warnings: &mut Vec<String>,
 ) -> Result<Action, StartError> {
     let (flags, path) = (&config.bootstrap, config.data_dir.clone());
-    // A flag that stays in a service file must not split the cluster once that has grown again.
-    let forces = flags.forces_new_cluster && !log.was_forced;
-    if flags.forces_new_cluster && log.was_forced {
+    let forces = flags.forces_new_cluster && may_force(config, log.forced_since);
+    if flags.forces_new_cluster && !forces {
         warnings.push(
             "ignoring --force-new-cluster, which was applied at an earlier start or precedes a restore: remove the flag. \
-             To force a new cluster again, run `raft-kv recover`"
+             To force a new cluster again, run `raft-kv recover`, or add --repeat-force-new-cluster"
                 .to_owned(),
         );
     }
@@ -121,11 +122,29 @@ fn later_start(
         }
     }
     match log.exclusion {
+        _ if forces && is_complete && log.forced_since == Some(ForcedSince::Restore) => {
+            Ok(Action::ForceRestored(cluster))
+        }
         _ if forces && is_complete => Ok(Action::Force(cluster)),
         _ if forces => Err(StartError::MembersLost(path)),
         Some((_, message)) => Err(StartError::Excluded(message)),
         None if is_complete => Ok(Action::Resume(cluster)),
         None => ask_for_members(config, &cluster),
+    }
+}
+
+/// Returns whether `--force-new-cluster` acts. A flag that stays in a service file must not split the
+/// cluster once that has grown again, or was restored.
+fn may_force(config: &Config, forced_since: Option<ForcedSince>) -> bool {
+    let flags = &config.bootstrap;
+    match forced_since {
+        Some(ForcedSince::EarlierStart) => flags.repeats_forcing,
+        // A drill serves one restored member alone, and names no other.
+        Some(ForcedSince::Restore) => {
+            let is_alone = flags.join.is_none() && matches!(flags.source, Ok(Source::Flags(_)));
+            flags.repeats_forcing || is_alone && flags.listed.len() <= 1
+        }
+        None => true,
     }
 }
 

@@ -117,7 +117,7 @@ impl RestoreTarget {
         let known = found_cluster((locked, files), log, founders, dataset, first_term(), pace)?;
         // A --force-new-cluster that has stayed in the flags would expel the other founders.
         if self.cluster.first.len() > 1 {
-            fs::write(path.join(text_files::FORCED), "")?;
+            fs::write(path.join(text_files::FORCED), text_files::RESTORED)?;
         }
         text_files::write_members(path, &Cluster { known, ..self.cluster.clone() })
     }

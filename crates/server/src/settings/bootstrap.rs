@@ -29,6 +29,8 @@ pub struct Bootstrap {
     pub is_advertised: bool,
     /// `--force-new-cluster`.
     pub forces_new_cluster: bool,
+    /// `--repeat-force-new-cluster`.
+    pub repeats_forcing: bool,
     /// `--wait-for-founders`, which applies until the cluster has had a leader.
     pub waits_for_founders: bool,
 }
@@ -76,6 +78,7 @@ impl Bootstrap {
             advertised,
             is_advertised: flag.is_some_and(|urls| !urls.is_empty()),
             forces_new_cluster: given.is_on("force-new-cluster"),
+            repeats_forcing: given.is_on("repeat-force-new-cluster"),
             waits_for_founders: given.is_on("wait-for-founders"),
         })
     }

@@ -10,7 +10,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Founding and joining a cluster", "initial-cluster* join replace wait-for-founders"),
     (
         "Changing and upgrading a cluster",
-        "force-new-cluster strict-reconfig-check max-learners hold-upgrade",
+        "force-new-cluster repeat-force-new-cluster strict-reconfig-check max-learners hold-upgrade",
     ),
     ("Memory and disk", "quota-backend-bytes memory-limit auto-compaction-* corrupt-check-time"),
     ("Backup", "backup-*"),

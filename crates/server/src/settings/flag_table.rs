@@ -186,6 +186,14 @@ pub static FLAGS: &[Flag] = &[
     )
     .of(ValueType::Switch),
     served(
+        "repeat-force-new-cluster",
+        "false",
+        "let --force-new-cluster act at every start, as in etcd, and not only at the first; for \
+         cluster managers that pass that flag only when it is needed",
+    )
+    .of(ValueType::Switch)
+    .own(),
+    served(
         "strict-reconfig-check",
         "true",
         "reject adding a voter unless the running members would still form a quorum",

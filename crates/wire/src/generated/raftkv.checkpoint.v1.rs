@@ -70,6 +70,36 @@ pub struct Manifest {
     /// Absent until the cluster follows another, or is fenced. Feature level 15.
     #[prost(message, optional, tag = "24")]
     pub following: ::core::option::Option<Following>,
+    /// Absent below feature level 20.
+    #[prost(message, optional, tag = "25")]
+    pub ancestry: ::core::option::Option<Ancestry>,
+}
+/// The identity of the history that a cluster's data has, and those before it.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Ancestry {
+    /// 0 until the next entry draws it. A standby has that of its source.
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// The first identity after the cluster's founding, restore or recovery.
+    #[prost(fixed64, tag = "2")]
+    pub founding: u64,
+    /// The newest ones, oldest first.
+    #[prost(message, repeated, tag = "3")]
+    pub ancestors: ::prost::alloc::vec::Vec<Ancestor>,
+    /// Whether the cluster is a trial restore.
+    #[prost(bool, tag = "4")]
+    pub is_trial: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Ancestor {
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// The last revision that the later histories have from it.
+    #[prost(int64, tag = "2")]
+    pub last_revision: i64,
+    /// Whether the next history is an independent copy. No claim passes this point.
+    #[prost(bool, tag = "3")]
+    pub is_left: bool,
 }
 /// Users and roles.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -372,6 +402,12 @@ pub struct Following {
     /// the source could then not exceed that promotion.
     #[prost(int64, tag = "27")]
     pub abandoned_generation: i64,
+    /// The last revision that a detached cluster has from its source; otherwise 0.
+    #[prost(int64, tag = "28")]
+    pub detached_at: i64,
+    /// The clusters that have followed this one since it became primary.
+    #[prost(message, repeated, tag = "29")]
+    pub standbys: ::prost::alloc::vec::Vec<KnownStandby>,
 }
 /// Nested message and enum types in `Following`.
 pub mod following {
@@ -425,6 +461,14 @@ pub mod following {
         }
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KnownStandby {
+    #[prost(uint64, tag = "1")]
+    pub cluster: u64,
+    /// Its members' client URLs.
+    #[prost(string, repeated, tag = "2")]
+    pub urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 /// A point in the Raft log of a source.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SourcePosition {
@@ -439,6 +483,9 @@ pub struct SourcePosition {
     /// The mark of a Raft-KV that is in force at that index; 0 if it is unknown.
     #[prost(fixed64, tag = "4")]
     pub mark: u64,
+    /// The identity of its history; 0 unless both clusters have feature level 20.
+    #[prost(fixed64, tag = "5")]
+    pub history: u64,
 }
 /// A cluster that may accept writes beside this one.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -237,7 +237,7 @@ pub struct SetRates {
 pub struct FollowChange {
     #[prost(
         oneof = "follow_change::Step",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26"
     )]
     pub step: ::core::option::Option<follow_change::Step>,
 }
@@ -299,15 +299,30 @@ pub mod follow_change {
         SetRivals(super::SetRivals),
         #[prost(message, tag = "22")]
         NotePosition(super::NotePosition),
+        /// Makes a standby an independent cluster that accepts writes.
+        #[prost(bool, tag = "23")]
+        Detach(bool),
+        /// Does the same to a promoted cluster, in this session.
+        #[prost(uint64, tag = "24")]
+        Withdraw(u64),
+        /// Lists a standby, in place of any with its id or one of its URLs.
+        #[prost(message, tag = "25")]
+        NoteStandby(crate::checkpoint::KnownStandby),
+        /// Removes the standby with this cluster id from that list.
+        #[prost(uint64, tag = "26")]
+        ForgetStandby(u64),
     }
 }
 /// Replaces `Following.source_position`.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NotePosition {
     #[prost(uint64, tag = "1")]
     pub session: u64,
     #[prost(message, optional, tag = "2")]
     pub position: ::core::option::Option<crate::checkpoint::SourcePosition>,
+    /// The source's, if both clusters have feature level 20.
+    #[prost(message, optional, tag = "3")]
+    pub ancestry: ::core::option::Option<crate::checkpoint::Ancestry>,
 }
 /// Replaces `Following.rivals`.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -321,7 +336,7 @@ pub struct SetRivals {
     pub dropped_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Sets the source's URLs, and may begin to follow the cluster at them.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Start {
     #[prost(uint64, tag = "1")]
     pub session: u64,
@@ -340,6 +355,9 @@ pub struct Start {
     /// The source's generation. Without `attach` it only raises the known one.
     #[prost(int64, tag = "6")]
     pub generation: i64,
+    /// The source's, if both clusters have feature level 20.
+    #[prost(message, optional, tag = "7")]
+    pub ancestry: ::core::option::Option<crate::checkpoint::Ancestry>,
 }
 /// Fences the cluster because a newer one accepts writes.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

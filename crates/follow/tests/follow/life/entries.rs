@@ -9,7 +9,6 @@ use replica::{FeatureLevel, Following, takeover_skip};
 use std::time::Duration;
 use store::View;
 use tokio::time::Instant;
-use wire::checkpoint::following::Phase;
 use wire::log::follow_change::Step;
 
 /// The time in which a member notices that it reaches its source again, with a takeover's checks.
@@ -18,20 +17,29 @@ pub const CONTACT_TIME: Duration = Duration::from_secs(20);
 impl World {
     /// Checks the committed states after an entry that was not void.
     pub fn check_entry(&self, side: Side, entry: &Entry, before: &Following) {
-        let known = before.successor.map_or(0, |it| it.generation).max(before.generation());
+        let known = before.successor().map_or(0, |it| it.generation).max(before.generation());
         let highest = self.life().side(side).known_generation.max(known);
         self.life().side(side).known_generation = highest;
+        if self.is_claiming(side, before) {
+            self.life().side(side).claimed_at = Some(Instant::now());
+        }
         match entry {
             Entry::Client(request) => self.note_request(side, request),
             Entry::Follow(step) => self.check_step_of_pair(side, step, before),
             Entry::NoSpace(_) => {}
         }
         let after = self.cluster(side).following();
-        let role = |it: &Following| (it.phase, it.source, it.is_stopped, it.jumps, it.successor);
+        let is_production = self.life().production == Some(side);
+        assert!(
+            !is_production || after.is_primary(),
+            "production serves during a rehearsal: {entry:?}"
+        );
+        let role =
+            |it: &Following| (it.phase.name(), it.source, it.is_stopped, it.jumps, it.successor());
         if role(before) != role(&after) {
             self.note_changes(&[Instant::now()]);
         }
-        let has_yielded = |it: Following| it.follows() || it.successor.is_some();
+        let has_yielded = |it: Following| it.follows() || it.successor().is_some();
         let mut life = self.life();
         life.may_overlap &= !SIDES.iter().any(|side| has_yielded(self.cluster(*side).following()));
         assert!(
@@ -57,16 +65,19 @@ impl World {
     fn check_step_of_pair(&self, side: Side, step: &Step, before: &Following) {
         let after = self.cluster(side).following();
         match step {
-            Step::Copy(_) if after.partial.is_none() => self.check_copy(side),
+            Step::Copy(_) if after.partial().is_none() => self.check_copy(side),
             Step::Begin(_) => self.life().is_cutover_overruled = false,
             Step::Promote(_) => self.check_switchover(side),
             Step::TakeOver(_) | Step::TakeBack(_) => self.check_failover(side, before),
-            Step::StepDown(_) if before.successor != after.successor => self.check_step_down(side),
+            Step::StepDown(_) if before.successor() != after.successor() => {
+                self.check_step_down(side)
+            }
             Step::Start(start) if start.discards => self.check_discard(side),
             Step::Start(start) if start.attach.is_some() => self.check_attachment(side),
             Step::Attach(_) => self.check_attachment(side),
+            Step::Detach(_) | Step::Withdraw(_) => self.note_leaving(side),
             Step::Stop(_) => self.life().side(side).predecessor = None,
-            Step::Report(_) if !after.difference.is_empty() => {
+            Step::Report(_) if after.difference().is_some() => {
                 assert!(
                     self.life().restored_at.is_some(),
                     "no false difference is reported: {after:?}"
@@ -115,10 +126,10 @@ impl World {
     fn check_failover(&self, side: Side, before: &Following) {
         let (cluster, other) = (self.cluster(side), self.cluster(side.other()));
         let is_forced = self.life().side(side).orders.contains(&Order::ForcedTakeOver);
-        let is_current = before.follows() && before.difference.is_empty();
+        let is_current = before.follows() && before.difference().is_none();
         let is_in_contact = before.counterpart() == other.id.get()
             && !before.is_stopped
-            && (before.follows() || before.successor.is_some())
+            && (before.follows() || before.successor().is_some())
             && self.accepts_writes(side.other())
             && self.is_steady_for(CONTACT_TIME)
             && self.is_linked(side);
@@ -129,11 +140,7 @@ impl World {
         if !cluster.following().is_primary() {
             return;
         }
-        self.reach(if before.phase() == Phase::Fenced {
-            "fenced cluster takes back"
-        } else {
-            "failed over"
-        });
+        self.reach(if before.is_fenced() { "fenced cluster takes back" } else { "failed over" });
         self.note_promotion(side);
         let mut life = self.life();
         (life.may_overlap, life.is_cutover_overruled) = (true, true);
@@ -147,7 +154,7 @@ impl World {
         let is_restored_failover = life.restored_at.is_some()
             && !is_in_contact
             && unseen >= takeover_skip(FeatureLevel::LATEST);
-        if other.following().was_source_lost && unseen > 0 || is_restored_failover {
+        if other.following().was_source_lost() && unseen > 0 || is_restored_failover {
             life.newest = None;
         }
     }
@@ -158,10 +165,23 @@ impl World {
         life.newest = Some(side);
         life.side(side).predecessor = Some(self.cluster(side).following().source);
         life.side(side).orders.clear();
+        life.side(side).has_claim = true;
+    }
+
+    fn note_leaving(&self, side: Side) {
+        let mut life = self.life();
+        life.newest.take_if(|newest| *newest == side);
+        (life.has_left, life.may_overlap, life.is_cutover_overruled) = (true, true, true);
+        (life.side(side).has_claim, life.side(side).predecessor) = (false, None);
     }
 
     fn check_step_down(&self, side: Side) {
+        let is_claimed = self.is_claiming(side.other(), &self.cluster(side.other()).following());
         let (mut life, own) = (self.life(), self.cluster(side).following());
+        // Both the look at the other cluster and this entry may be late.
+        let was_claimed =
+            life.side(side.other()).claimed_at.is_some_and(|at| at.elapsed() < CONTACT_TIME);
+        assert!(is_claimed || was_claimed || !life.has_identities, "only a claim fences");
         assert_ne!(
             life.newest,
             Some(side),
@@ -177,7 +197,7 @@ impl World {
         });
         // No cluster knows which revisions a restore has used again.
         if life.restored_at.is_none() {
-            let common = own.successor.unwrap().common_revision;
+            let common = own.successor().unwrap().common_revision;
             assert!(
                 common == 0
                     || shared.iter().all(|it| *it <= common)
@@ -206,7 +226,7 @@ impl World {
         // The source may have been restored after the comparison.
         let is_recent = life.restored_at.is_some_and(|at| at.elapsed() < CONTACT_TIME);
         assert!(
-            is_contained || is_recent || own.following.partial.is_some(),
+            is_contained || is_recent || own.following.partial().is_some(),
             "a cluster keeps its data only to follow one that has all of it"
         );
         drop(life);
@@ -218,7 +238,8 @@ impl World {
     fn note_following(&self, side: Side) {
         let mut life = self.life();
         life.newest = Some(side.other());
-        life.side(side).predecessor = None;
+        (life.side(side).predecessor, life.side(side).has_claim, life.has_left) =
+            (None, false, false);
         life.restored_at.take_if(|at| at.elapsed() >= CONTACT_TIME);
     }
 }

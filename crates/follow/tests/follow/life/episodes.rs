@@ -11,6 +11,7 @@ use crate::machine::{Machine, Operation};
 use crate::operators::Order;
 use crate::source::Release;
 use crate::world::{Reached, World, ms, run, seeds};
+use replica::FeatureLevel;
 use std::rc::Rc;
 use store::{Command, Compact};
 use tokio::time::{Instant, sleep};
@@ -38,6 +39,10 @@ fn two_clusters_break_no_rule_in_any_life() {
         "green copy is current",
         "stale users are reported",
         "advice leads to a standby",
+        "copy was detached",
+        "trial was restored",
+        "rehearsal has withdrawn",
+        "rehearsal was fenced",
     ]);
 }
 
@@ -63,7 +68,19 @@ fn simulate(seed: u64, reached: &mut Reached) {
 impl World {
     /// Starts a primary with data, and a standby that gets its source from a flag or a command.
     async fn start_pair(self: &Rc<World>) {
-        self.life.replace(Some(Life { newest: Some(Side::A), ..Life::default() }));
+        let (latest, older) = (FeatureLevel::LATEST, FeatureLevel::COMPRESSED_VALUES);
+        let levels = if self.one_in(5) {
+            self.pick(&[[older; 2], [older, latest], [latest, older]])
+        } else {
+            [latest; 2]
+        };
+        let has_identities = levels == [latest; 2];
+        self.life.replace(Some(Life { newest: Some(Side::A), has_identities, ..Life::default() }));
+        for (side, level) in SIDES.into_iter().zip(levels) {
+            let mut machine = Machine::new();
+            machine.level = level;
+            self.found_cluster(side, &machine.drawing(self.below(u64::MAX)));
+        }
         self.route.set(self.pick(&[
             Route::Direct,
             Route::Direct,
@@ -92,19 +109,25 @@ impl World {
         if self.one_in(2) {
             self.make_standby(standby).await;
         }
-        match self.below(24) {
+        let kinds = if self.life().has_identities { 28 } else { 24 };
+        match self.below(kinds) {
             0..5 => self.switch_over(standby).await,
             5..9 => self.fail_over(standby).await,
             9..12 => {
                 self.inject_at(any, self.any_fault(), self.pick(&[20, 600, 3500, 6000, 30_000]))
             }
             12..14 => self.lasting_fault(standby).await,
-            14..16 => self.restore(if self.one_in(4) { standby } else { primary }),
+            14..16 => {
+                let side = if self.one_in(4) { standby } else { primary };
+                self.restore_from(side, side, false);
+            }
             16..20 => drop(self.any_host(any).order(self.any_order())),
             20 => self.compact(any),
             21 => self.give_flag(any),
             22 => self.switch_over_without_a_member().await,
-            _ => self.false_alarm().await,
+            23 => self.false_alarm().await,
+            24 => drop(self.any_host(any).order(self.pick(&[Order::Detach, Order::Withdraw]))),
+            _ => self.rehearse().await,
         }
     }
 
@@ -180,32 +203,41 @@ impl World {
         self.reach("takeover is refused because of another member");
     }
 
-    async fn recovered_standby(self: &Rc<World>) -> Side {
+    pub(super) async fn recovered_standby(self: &Rc<World>) -> Side {
         self.recover().await;
         if self.accepts_writes(Side::A) { Side::B } else { Side::A }
     }
 
-    fn back_up(&self, side: Side) {
+    pub(super) fn back_up(&self, side: Side) {
         let own = self.cluster(side).committed.borrow();
-        if own.following.partial.is_none() && own.revision() > 1 {
+        if own.following.partial().is_none() && own.revision() > 1 {
             let (store, auth) = (own.store.copy(), own.auth.clone());
-            let machine = Machine::founded(store, auth, own.following.generation());
+            let mut machine = Machine::founded(store, auth, own.following.generation());
+            (machine.ancestry, machine.level) = (own.ancestry.clone(), own.level);
             let mut life = self.life();
             let history = life.side(side).history.clone();
             life.side(side).backups.push(Backup { machine, history });
         }
     }
 
-    /// Replaces a cluster with one of its backups, perhaps with a raised revision or a new id.
-    fn restore(self: &Rc<World>, side: Side) {
+    /// Replaces a cluster with a backup of the `owner`, perhaps with a raised revision or a new id.
+    pub(super) fn restore_from(self: &Rc<World>, side: Side, owner: Side, is_trial: bool) {
+        let was_claiming = self.is_claiming(side, &self.cluster(side).following());
         let mut life = self.life();
-        let record = life.side(side);
-        if record.backups.is_empty() {
+        let backups = &life.side(owner).backups;
+        if backups.is_empty() {
             return;
         }
-        let backup = &record.backups[self.below(record.backups.len() as u64) as usize];
+        let backup = &backups[self.below(backups.len() as u64) as usize];
         let (mut machine, history) = (backup.machine.copy(), backup.history.clone());
+        machine.ancestry.refound(machine.revision(), is_trial);
+        machine = machine.drawing(self.below(u64::MAX));
+        let record = life.side(side);
         (record.history, record.predecessor, record.known_generation) = (history, None, 0);
+        (record.has_claim, record.claimed_at) = (
+            machine.following.generation() > 0 && !is_trial,
+            was_claiming.then(Instant::now).or(record.claimed_at),
+        );
         life.newest.take_if(|newest| *newest == side);
         (life.may_overlap, life.is_cutover_overruled) = (true, true);
         life.restored_at = Some(Instant::now());
@@ -244,7 +276,7 @@ impl World {
     }
 
     /// Changes the keys and the users of a cluster, if it accepts writes, and perhaps its leases.
-    fn change_everything(&self, side: Side) {
+    pub(super) fn change_everything(&self, side: Side) {
         let put = Operation::Write(Command::Put(self.put("k0".into())));
         let certain = [put, Operation::AddUser].map(|operation| self.request(operation));
         for request in certain.into_iter().chain((0..4).map(|_| self.any_request(false))) {

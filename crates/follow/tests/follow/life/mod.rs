@@ -1,19 +1,26 @@
-//! The life of two clusters: any sequence of switchovers, failovers, returns, restores and faults.
+//! The life of two clusters: any sequence of switchovers, failovers, returns, restores, rehearsals and
+//! faults.
 //!
 //! `episodes` chooses the events. `entries` checks each committed entry, `monitor` checks the
-//! states that have lasted for a while, and `recovery` follows the advice of `follow status`.
+//! states that have lasted for a while, and `recovery` follows the advice of `follow status`. The two main
+//! rules are:
+//!
+//! - Production serves and keeps its data, unless an operator has claimed it.
+//! - Clusters that reach each other keep one primary, unless one is detached, a trial, or has withdrawn.
 
 mod entries;
 mod episodes;
 mod history;
 mod monitor;
 mod recovery;
+mod rehearsals;
 
-use crate::cluster::Side;
+use crate::cluster::{SIDES, Side};
 use crate::machine::Machine;
 use crate::operators::Order;
 use crate::world::World;
 use history::History;
+use replica::{Following, Kinship};
 use std::cell::RefMut;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -32,6 +39,12 @@ pub struct Life {
     changes: Vec<Instant>,
     /// The time of the last restore, while the two clusters may still differ because of it.
     restored_at: Option<Instant>,
+    /// Whether both clusters have the feature level of identities.
+    has_identities: bool,
+    /// Whether a cluster was detached or has withdrawn, since one of them last began to follow.
+    has_left: bool,
+    /// The cluster that no operator claims, while the other is used for a rehearsal.
+    production: Option<Side>,
     sides: [Record; 2],
 }
 
@@ -46,6 +59,11 @@ struct Record {
     orders: Vec<Order>,
     /// The highest generation that it has known since it was founded or restored.
     known_generation: i64,
+    /// Whether an operator has promoted it or the cluster of its backup, and it has not withdrawn or
+    /// followed since.
+    has_claim: bool,
+    /// The time of its last entry or restore before which that claim was in force.
+    claimed_at: Option<Instant>,
 }
 
 struct Backup {
@@ -77,6 +95,21 @@ impl World {
     fn is_steady_for(&self, duration: Duration) -> bool {
         let is_recent = |at: &Instant| *at <= Instant::now() && at.elapsed() < duration;
         self.mishap_percent.get() == 0 && !self.life().changes.iter().any(is_recent)
+    }
+
+    /// Returns whether a cluster in this state has a claim that no operator's fence suspends.
+    fn is_claiming(&self, side: Side, state: &Following) -> bool {
+        self.life().side(side).has_claim
+            && !(state.fences().contains(&0) && state.successor().is_none())
+    }
+
+    /// Returns whether an operator has separated the clusters. Only their histories show whether a
+    /// backup is from such a time.
+    fn are_apart(&self) -> bool {
+        let [one, other] = SIDES.map(|it| self.cluster(it).committed.borrow().ancestry.clone());
+        let is_apart = [one.kinship(&other), other.kinship(&one)].contains(&Kinship::Apart);
+        let life = self.life();
+        life.has_left || life.restored_at.is_some() && is_apart
     }
 
     /// Returns whether a cluster with data is primary.

@@ -60,7 +60,10 @@ impl World {
     /// Checks the roles, if this cluster was promoted from the other and reaches it.
     fn check_agreement(&self, side: Side) {
         let predecessor = self.life().side(side).predecessor;
-        if predecessor != Some(self.cluster(side.other()).id.get()) || !self.is_linked(side) {
+        if predecessor != Some(self.cluster(side.other()).id.get())
+            || !self.is_linked(side)
+            || self.are_apart()
+        {
             return;
         }
         let writers: Vec<_> = SIDES.into_iter().filter(|it| self.accepts_writes(*it)).collect();
@@ -76,9 +79,9 @@ impl World {
             !older.is_stopped && self.is_whole(newest.other()) && self.is_linked(newest.other());
         // A restore has made that cluster forget its cutover, so only an operator can end that fence.
         let is_forgotten = self.life().restored_at.is_some()
-            && own.successor.is_none()
-            && own.fences.iter().any(|id| !older.is_own_fence(*id));
-        if !own.fences.contains(&0) && !is_forgotten && (can_lift || !older.follows()) {
+            && own.successor().is_none()
+            && own.fences().iter().any(|id| !older.is_own_fence(*id));
+        if !own.fences().contains(&0) && !is_forgotten && (can_lift || !older.follows()) {
             assert_eq!(
                 writers,
                 [newest],
@@ -123,7 +126,7 @@ impl World {
         );
         let is_equal = self.life().side(side.other()).history.has_state_of(own.store.as_view());
         assert!(
-            is_equal || own.following.partial.is_some(),
+            is_equal || own.following.partial().is_some(),
             "a green status implies the source's keys"
         );
         assert!(own.auth.revision() >= auth_revision, "a green status implies current users");
@@ -134,7 +137,7 @@ impl World {
     }
 
     fn check_own_revisions_are_named(&self, side: Side, status: &StatusResponse) {
-        let successor = self.cluster(side).following().successor.unwrap_or_default();
+        let successor = self.cluster(side).following().successor().unwrap_or_default();
         if (1..status.revision).contains(&successor.common_revision) {
             let range = format!("{} to {}", successor.common_revision + 1, status.revision);
             assert!(

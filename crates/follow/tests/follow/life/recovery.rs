@@ -95,7 +95,7 @@ impl World {
         self.eventually("the roles stay the same", is_steady).await;
     }
 
-    async fn until_recovered(self: &Rc<World>, standby: Side) {
+    pub(super) async fn until_recovered(self: &Rc<World>, standby: Side) {
         // A copy that has failed is retried after up to a minute.
         let deadline = Instant::now() + ms(90_000);
         let primary = standby.other();

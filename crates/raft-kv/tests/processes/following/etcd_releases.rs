@@ -109,3 +109,22 @@ fn tokens_work_at_a_relay_and_at_current_and_old_etcd() {
         check_tokens(&etcd, &etcd.start_follower(1, RELAY).await).await;
     });
 }
+
+#[test]
+#[ignore = "needs Go, and the output of tests/old-etcd/install in RAFT_KV_OLD_ETCD"]
+fn relay_and_promotion_warn_only_of_an_etcd_that_lists_its_members_without_a_login() {
+    let warned = std::cell::RefCell::new(Vec::new());
+    with_each_release(async |program| {
+        let etcd = Site::source(Kind::Etcd, 1, program).await;
+        let nobody = etcd.connections("alice")[0].with_token("none");
+        let is_open = nobody.typed::<()>("/etcdserverpb.Cluster/MemberList", &()).await.is_ok();
+        let own = etcd.start_follower(1, RELAY).await;
+        put(&own.bob(), "key-a", "1").await;
+        for command in ["follow status", "status", "follow promote --yes"] {
+            assert_eq!(own.succeeds(command).await.contains("Patroni"), is_open, "{command}");
+        }
+        assert_eq!(own.cluster.members[0].log().contains("Patroni"), is_open);
+        warned.borrow_mut().push(is_open);
+    });
+    assert!(warned.borrow().contains(&true) && warned.borrow().contains(&false));
+}

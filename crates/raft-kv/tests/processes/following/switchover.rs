@@ -2,25 +2,12 @@
 
 use raft_kv_client::Put;
 
-use super::{give_credentials, restore};
+use super::{FAIL_OVER, give_credentials, pair, restore};
 use crate::support::block_on;
 use crate::support::cluster::Kind;
 use crate::support::command::{assert_prints, stdout};
 use crate::support::site::{Site, put};
 use crate::support::store::until;
-
-const FAIL_OVER: &str = "follow promote --source-lost --yes";
-
-/// Starts a primary with the key `key-a` and the credentials for a switchover, and its standby.
-async fn pair(primary_size: usize, standby_size: usize) -> (Site, Site) {
-    let mut primary = Site::source(Kind::RaftKv, primary_size, None).await;
-    primary.kill();
-    give_credentials(&mut primary);
-    primary.start();
-    primary.succeeds("put key-a first").await;
-    let standby = primary.start_follower(standby_size, &[]).await;
-    (primary, standby)
-}
 
 #[test]
 fn switchover_is_one_command_in_both_directions_with_a_minority_down() {

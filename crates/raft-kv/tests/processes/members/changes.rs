@@ -263,6 +263,11 @@ fn a_new_cluster_is_forced_once_and_only_when_no_member_runs() {
                 succeeds(&cluster, "member add m5 --learner --peer-urls=http://127.0.0.1:1");
             }
         }
+        cluster.members[0].kill();
+        cluster.members[0].set_flag("repeat-force-new-cluster", "true");
+        cluster.members[0].start();
+        has_key(&mut cluster.members[0]).await;
+        assert_eq!(succeeds(&cluster, "member list").lines().count(), 1);
     });
 }
 

@@ -1,4 +1,4 @@
-//! `recover` compares no directories of different histories, although their ids are equal.
+//! Commands tell different histories apart, although their cluster ids are equal.
 
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
@@ -151,4 +151,39 @@ async fn assert_refused(one: &Path, other: &Path) {
         let words = format!("recover --new-cluster {} {}", first.display(), second.display());
         assert_prints(&run(&[], &words).await, false, &["different histories"]);
     }
+}
+
+#[test]
+fn separate_clusters_with_one_cluster_id_do_not_pass_as_one() {
+    block_on(async {
+        let mut cluster = Cluster::new(Kind::RaftKv, 2, &[]);
+        let file = cluster.folder().join("snapshot.db");
+        for member in &mut cluster.members {
+            member.remove_flag("initial-cluster");
+            member.remove_flag("initial-advertise-peer-urls");
+        }
+        for is_restored in [false, true] {
+            for member in &mut cluster.members {
+                if is_restored {
+                    member.kill();
+                    std::fs::remove_dir_all(member.data_dir()).unwrap();
+                    raft_kv("snapshot restore")
+                        .arg(&file)
+                        .arg("--data-dir")
+                        .arg(member.data_dir())
+                        .succeeds();
+                }
+                member.start();
+            }
+            cluster.wait_until_serving().await;
+            raft_kv("snapshot save").arg(&file).endpoints(&cluster.endpoints()[..1]).succeeds();
+            for words in ["status", "member status", "endpoint health"] {
+                assert_prints(
+                    &client(&cluster, words).await,
+                    false,
+                    &["same cluster id, but separate data"],
+                );
+            }
+        }
+    });
 }

@@ -5,6 +5,7 @@
 //! `tests/released/build COMMIT` builds that binary and prints the path.
 
 mod held;
+mod pairs;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

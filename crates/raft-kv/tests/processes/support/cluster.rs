@@ -137,7 +137,13 @@ impl Member {
 
     /// Returns the flags with which a restore writes this member's data directory.
     pub fn restore_flags(&self) -> Vec<&str> {
-        let names = ["--name=", "--data-dir=", "--initial-cluster=", "--initial-advertise-peer"];
+        let names = [
+            "--name=",
+            "--data-dir=",
+            "--initial-cluster=",
+            "--initial-cluster-token",
+            "--initial-advertise-peer",
+        ];
         let flags = self.flags.iter().map(String::as_str);
         flags.filter(|flag| names.iter().any(|name| flag.starts_with(name))).collect()
     }

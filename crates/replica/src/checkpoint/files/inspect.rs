@@ -69,6 +69,12 @@ pub(super) fn corrupt_values_of<D: Disk>(
     Ok(corrupt)
 }
 
+/// Returns the revision of the newest checkpoint in a directory; `None` if none can be read.
+pub fn newest_revision<D: Disk>(disk: &D) -> Option<i64> {
+    let newest = readable_manifests(disk, wal::owner(disk).ok()?.cluster).ok()?.next()?;
+    Some(newest.store?.revision)
+}
+
 /// Returns the newest manifest that is not set aside and whose blocks are intact. Without one, a
 /// repair would complete the newest that can be read.
 fn manifest_of_start<D: Disk>(disk: &D, cluster: u64) -> io::Result<Manifest> {

@@ -56,6 +56,11 @@ impl Marks {
         Ok(Marks::read(disk, &checkpoints.map_err(of_checkpoints)?)?)
     }
 
+    /// Returns whether the history is known not to have this name. 0 is an unknown one.
+    pub fn has_other_name(&self, name: u64) -> bool {
+        self.has_name() && name != 0 && name != self.history
+    }
+
     /// Returns whether the name of the history is readable.
     pub fn has_name(&self) -> bool {
         self.history != 0

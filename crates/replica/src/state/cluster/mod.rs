@@ -5,6 +5,7 @@
 //! digest and the view that readers see all carry the whole value, and need no change.
 
 pub(crate) mod alarms;
+pub(crate) mod ancestry;
 pub(crate) mod following;
 pub(crate) mod members;
 pub(crate) mod times;
@@ -13,6 +14,7 @@ use crate::reply::Reply;
 use crate::state::auth::Auth;
 use crate::state::feature_level::FeatureLevel;
 use alarms::{Alarm, Alarms};
+use ancestry::Ancestry;
 use following::Following;
 use hash64::Hasher;
 use members::{Member, Members};
@@ -44,6 +46,8 @@ pub struct ClusterState {
     pub archived: Index,
     /// The relation to a cluster that this one follows, or that follows it.
     pub following: Following,
+    /// The identity of the data's history.
+    pub ancestry: Ancestry,
 }
 
 /// A request that changes the [`ClusterState`].
@@ -69,6 +73,7 @@ impl ClusterState {
             times: Times::default(),
             archived: Index(0),
             following: Following::default(),
+            ancestry: Ancestry::default(),
         }
     }
 
@@ -107,8 +112,16 @@ impl ClusterState {
 
     /// Returns a manifest that holds this state, and nothing else.
     pub(crate) fn encode(&self) -> Manifest {
-        let ClusterState { feature_level, members, alarms, auth, times, archived, following } =
-            self;
+        let ClusterState {
+            feature_level,
+            members,
+            alarms,
+            auth,
+            times,
+            archived,
+            following,
+            ancestry,
+        } = self;
         let (time_seconds, time_revisions, undated_revisions) = times.encode();
         let Members { version, all, leaving, removed } = members;
         Manifest {
@@ -123,7 +136,8 @@ impl ClusterState {
             time_revisions,
             undated_revisions,
             archived: archived.0,
-            following: (*following != Following::default()).then(|| following.0.clone()),
+            following: (*following != Following::default()).then(|| following.into()),
+            ancestry: ancestry.stored(),
             ..Manifest::default()
         }
     }
@@ -141,7 +155,8 @@ impl ClusterState {
                 &manifest.undated_revisions,
             ),
             archived: Index(manifest.archived),
-            following: Following(manifest.following.clone().unwrap_or_default()),
+            following: manifest.following.clone().unwrap_or_default().into(),
+            ancestry: manifest.ancestry.clone().into(),
             members: Members {
                 version: manifest.members_version,
                 all: manifest.members.iter().map(Member::from).collect(),
@@ -202,7 +217,8 @@ mod tests {
             alarms: Alarms::from_iter([alarm]),
             times: Times::decode(&[1_000_000, 1], &[2, 5], &[4]),
             archived: Index(7),
-            following: Following(wire::checkpoint::Following { source: 5, ..Default::default() }),
+            following: wire::checkpoint::Following { source: 5, ..Default::default() }.into(),
+            ancestry: Some(wire::checkpoint::Ancestry { id: 6, ..Default::default() }).into(),
         }
     }
 
@@ -217,7 +233,8 @@ mod tests {
 
     #[test]
     fn digest_covers_the_store_and_every_replicated_part() {
-        let changes: [fn(&mut ClusterState); 13] = [
+        let changes: [fn(&mut ClusterState); 14] = [
+            |state| state.ancestry = Ancestry::default(),
             |state| state.following = Following::default(),
             |state| state.times = Times::default(),
             |state| state.times.end_term(Revision(9)),

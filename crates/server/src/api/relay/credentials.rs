@@ -59,6 +59,14 @@ impl Client {
         Caller::new(&self.connection, metadata)
     }
 
+    /// Returns whether the client has a current token of this cluster, which the source cannot know.
+    pub(super) fn has_own_token(&self, service: &Shared) -> bool {
+        let (identifier, state) = (service.access.identifier(), service.published.load());
+        self.token
+            .as_ref()
+            .is_some_and(|it| identifier.has_issued(it.as_bytes(), &state.cluster.auth))
+    }
+
     pub(super) fn headers(&self) -> HeaderMap {
         let header = (http::HeaderName::from_static("hasleader"), HeaderValue::from_static("true"));
         HeaderMap::from_iter(self.requires_leader.then_some(header))

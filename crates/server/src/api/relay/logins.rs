@@ -13,10 +13,9 @@ use crate::node::shared::Shared;
 use crate::rpc::call::{Caller, Method, decode, status};
 use bytes::Bytes;
 use proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
-use replica::{Actor, AuthRefusal, ROOT};
+use replica::{Actor, AuthRefusal, ROOT, Stage};
 use std::sync::Arc;
 use tonic::{Code, Status};
-use wire::checkpoint::following::Phase;
 
 /// The name of a user whom the source knows by a token, and who lacks the role `root`. This cluster
 /// has no such user, so the name has no rights.
@@ -53,7 +52,8 @@ pub(super) fn name_in(request: Bytes) -> Result<String, Status> {
 /// other members, and clientv3 closes a watch whose first token is refused.
 fn refuse_during_cutover(service: &Shared) -> Result<(), Status> {
     let state = service.published.load();
-    let has_begun = state.cluster.following.phase() == Phase::Promoting || !service.relays(&state);
+    let has_begun =
+        state.cluster.following.stage() == Some(Stage::Promoting) || !service.relays(&state);
     if has_begun { Err(status::fenced()) } else { Ok(()) }
 }
 

@@ -150,7 +150,12 @@ async fn relay_unary(
         }
         response.map_err(|status| credentials.explained(status))
     };
-    let result = follow::relay(host, target.changes_users(), send).await;
+    let is_serializable = name == "Range" && super::kv::is_serializable_range(message);
+    let result = tokio::select! {
+        biased;
+        () = service.until_copy_serves(), if is_serializable => Ok(None),
+        result = follow::relay(host, target.changes_users(), send) => result,
+    };
     if target.is_login() { result.map_err(logins::retryable) } else { result }
 }
 

@@ -137,7 +137,7 @@ impl Stream<'_> {
     /// Returns the source's last revision, and the one that the last notification names.
     fn last_revisions(&self) -> (i64, i64) {
         let state = self.service.published.load();
-        let last = state.cluster.following.promoted_at;
+        let last = state.cluster.following.promoted_at();
         let is_ordered = self.source.has_ordered_progress;
         (last, if is_ordered { last } else { state.view.compacted().min(last) })
     }
@@ -250,9 +250,11 @@ impl Stream<'_> {
         let budget = Arc::clone(&responses.budget);
         let mut piece = next_events(len, source, &budget).await?;
         let mut head: pb::WatchResponse = decode(piece.fields.clone())?;
-        // The relay's own token has expired, and the client has none to renew.
+        // The relay's own token has expired, or the client has logged in here while the source was
+        // lost or was this cluster's standby. clientv3 closes a watch whose token is refused.
         let is_of_token = [texts::auth::INVALID_TOKEN, texts::auth::OLD_REVISION];
-        if credentials.is_as_root() && is_of_token.iter().any(|it| head.cancel_reason.contains(it))
+        if is_of_token.iter().any(|it| head.cancel_reason.contains(it))
+            && (credentials.is_as_root() || self.client.has_own_token(self.service))
         {
             return Err(outdated());
         }

@@ -63,7 +63,14 @@ fn visit(txn: &pb::TxnRequest, each: &mut impl FnMut(&Request)) -> u64 {
 
 /// Records the sizes of a request that the source has accepted, if this member would have refused it.
 pub(super) async fn note_accepted(service: &Shared, sizes: RequestSizes) {
-    let known = service.published.load().cluster.following.relayed.unwrap_or_default();
+    let known = service
+        .published
+        .load()
+        .cluster
+        .following
+        .standby()
+        .and_then(|it| it.relayed)
+        .unwrap_or_default();
     let own = service.follow_settings().limits;
     if sizes.bytes > own.bytes.max(known.bytes) || sizes.txn_ops > own.txn_ops.max(known.txn_ops) {
         let change = FollowChange { step: Some(Step::NoteRelayed(sizes)) }.encode_to_vec();

@@ -78,7 +78,8 @@ fn facts(row: &str, exclusion: Option<Exclusion>, was_forced: bool) -> Directory
         }
     };
     let exclusion = exclusion.map(|exclusion| (exclusion, String::new()));
-    DirectoryFacts::Log(Box::new(LogFacts { members, exclusion, was_forced }))
+    let forced_since = was_forced.then_some(ForcedSince::EarlierStart);
+    DirectoryFacts::Log(Box::new(LogFacts { members, exclusion, forced_since }))
 }
 
 fn decision(config: &Config, facts: DirectoryFacts) -> String {
@@ -92,7 +93,7 @@ fn decision(config: &Config, facts: DirectoryFacts) -> String {
         Ok(Action::Join(Joining { owner: None, .. })) => "join",
         Ok(Action::Join(_)) => "ask",
         Ok(Action::Resume(_)) => "resume",
-        Ok(Action::Force(_)) => "force",
+        Ok(Action::Force(_) | Action::ForceRestored(_)) => "force",
         Err(StartError::Usage(_)) => "USAGE",
         Err(StartError::NothingThere(_)) => "NO-PEER",
         Err(StartError::NothingToForce(_)) => "NO-DATA",
@@ -149,4 +150,21 @@ fn changed_flags_of_a_founder_get_a_warning() {
     let warnings = |flags: &[&str]| plan(&config(flags), facts("intact", None, false)).warnings;
     assert_eq!(warnings(&[TWO]), [""; 0]);
     assert!(warnings(&[TWO, "--initial-cluster-token=other"])[0].contains("first start only"));
+}
+
+#[test]
+fn forgotten_force_flag_acts_only_on_request_or_for_a_restored_member_that_names_no_other() {
+    const REPEAT: &str = "--repeat-force-new-cluster";
+    for (flags, after_start, after_restore) in [
+        (&[][..], false, true),
+        (&["--initial-cluster=a=http://127.0.0.1:1"], false, true),
+        (&[TWO], false, false),
+        (&["--join=127.0.0.1:2"], false, false),
+        (&["--discovery-srv=example.test"], false, false),
+        (&[TWO, REPEAT], true, true),
+    ] {
+        let since = [None, Some(ForcedSince::EarlierStart), Some(ForcedSince::Restore)];
+        let acts = since.map(|it| may_force(&config(flags), it));
+        assert_eq!(acts, [true, after_start, after_restore], "{flags:?}");
+    }
 }

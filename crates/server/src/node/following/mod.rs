@@ -3,13 +3,17 @@
 mod gap_files;
 mod serving;
 pub mod source;
+mod standbys;
 pub mod thread;
 
 pub use serving::Continuity;
 
 use crate::rpc::call::status;
+use arc_swap::ArcSwapOption;
 use source::{Link, RelayedLately, SourceRights};
+use standbys::StandbyReports;
 use std::sync::OnceLock;
+use std::time::Instant;
 use thread::Job;
 use tokio::sync::{Notify, mpsc, watch};
 use tonic::Status;
@@ -23,6 +27,9 @@ pub struct Follower {
     link: Link,
     source_rights: SourceRights,
     relayed: RelayedLately,
+    /// The time at which this member last began or ceased to relay.
+    relay_changed_at: ArcSwapOption<Instant>,
+    standbys: StandbyReports,
     /// The queue of the thread that follows, once it runs.
     jobs: OnceLock<mpsc::Sender<Job>>,
 }
@@ -46,6 +53,11 @@ impl Follower {
     /// Returns the keys and leases of relayed requests, for the checks of a promotion.
     pub fn relayed(&self) -> &RelayedLately {
         &self.relayed
+    }
+
+    /// Returns the reports of this cluster's standbys.
+    pub fn standbys(&self) -> &StandbyReports {
+        &self.standbys
     }
 
     /// Queues an operator's request.

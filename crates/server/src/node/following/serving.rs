@@ -1,17 +1,16 @@
 //! The calls that a member may serve while its cluster follows another, or is fenced.
 
-use crate::base::limits::SPACE_INTERVAL;
+use crate::base::limits::{FOREIGN_TOKEN_TIME, SPACE_INTERVAL};
 use crate::node::shared::Shared;
 use crate::node::threads::inbox::NodeInbox;
 use crate::rpc::call::status;
 use follow::Host as _;
 use proto::etcdserverpb::AlarmMember;
-use replica::{AlarmKind, FollowingVitals, Input, NodeEvent, ReadState};
+use replica::{AlarmKind, FollowingVitals, Input, NodeEvent, Phase, ReadState};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tonic::Status;
 use tracing::info;
-use wire::checkpoint::following::Phase;
 
 /// The part of the state of following that ends lasting calls.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -59,10 +58,27 @@ impl Shared {
         state.cluster.following.relays.unwrap_or(config.relays) && config.can_relay
     }
 
+    /// Returns whether clients may still hold tokens of a source to which this member has relayed them.
+    pub fn has_just_relayed(&self) -> bool {
+        self.follower
+            .relay_changed_at
+            .load()
+            .as_ref()
+            .is_some_and(|at| at.elapsed() < FOREIGN_TOKEN_TIME)
+    }
+
+    /// Waits until a relay serves serializable reads from its copy, because its source is lost.
+    pub async fn until_copy_serves(&self) {
+        let is_whole = |state: &ReadState| state.is_view_whole && state.cluster.following.follows();
+        while !(self.follower.link.is_lost() && is_whole(&self.published.load())) {
+            tokio::time::sleep(SPACE_INTERVAL).await;
+        }
+    }
+
     /// Returns whether this member keeps a connection to the source, or to the cluster's successor.
     pub fn probes_source(&self, state: &ReadState) -> bool {
         let following = &state.cluster.following;
-        !following.is_stopped && (self.needs_source(state) || following.successor.is_some())
+        !following.is_stopped && (self.needs_source(state) || following.successor().is_some())
     }
 
     /// Refuses a write, or a renewal, unless this cluster decides about it.
@@ -82,8 +98,8 @@ impl Shared {
     pub fn check_following(&self) -> Result<(), Status> {
         let state = self.published.load();
         let following = &state.cluster.following;
-        match following.phase() {
-            Phase::Fenced => Err(status::fenced()),
+        match following.phase {
+            Phase::Fenced(_) => Err(status::fenced()),
             _ if self.is_primary(&state) => Ok(()),
             _ if self.relays(&state) => match self.follower.link.lag(self) {
                 lag if lag.is_source_fenced => Err(status::fenced_source()),
@@ -93,7 +109,7 @@ impl Shared {
                 _ => Ok(()),
             },
             _ if !state.is_view_whole || following.source == 0 => Err(status::copying()),
-            _ if !following.difference.is_empty() => Err(differs()),
+            _ if following.difference().is_some() => Err(differs()),
             _ => Ok(()),
         }
     }
@@ -110,7 +126,7 @@ impl Shared {
         loop {
             let (changed, state) = (self.follower.changed.notified(), self.published.load_full());
             let (following, probes) = (&state.cluster.following, self.probes_source(&state));
-            let follows = self.needs_source(&state) && following.difference.is_empty();
+            let follows = self.needs_source(&state) && following.difference().is_none();
             let is_full =
                 state.cluster.alarms.iter().any(|it| it.cause.kind() == AlarmKind::NoSpace);
             let has_urls = !(following.urls.is_empty() && self.config.follow.urls.is_empty());
@@ -143,7 +159,7 @@ impl Shared {
             Some(_) if contact.leader_lacks_source => self.follower.link.failing_for(),
             Some(_) => Duration::ZERO,
         };
-        following.is_stopped || !following.difference.is_empty() || lag >= follow::STALE_LAG
+        following.is_stopped || following.difference().is_some() || lag >= follow::STALE_LAG
     }
 
     /// Completes a read barrier: a standby must also reach its source's current revision.
@@ -171,11 +187,11 @@ impl Shared {
             loop {
                 let (published, state) =
                     (self.follower.changed.notified(), self.published.load_full());
-                match state.cluster.following.phase() {
+                match state.cluster.following.phase {
                     _ if self.is_primary(&state) => return Ok(()),
-                    Phase::Fenced => return Err(status::fenced()),
+                    Phase::Fenced(_) => return Err(status::fenced()),
                     // The source's revisions are no longer those of this store.
-                    _ if !state.cluster.following.difference.is_empty() => return Err(differs()),
+                    _ if state.cluster.following.difference().is_some() => return Err(differs()),
                     _ => drop(state),
                 }
                 published.await;
@@ -213,7 +229,7 @@ impl Shared {
     /// whether the copy is stale.
     pub fn continuity_of(&self, state: &ReadState) -> Continuity {
         let following = &state.cluster.following;
-        let is_fenced = following.phase() == Phase::Fenced;
+        let is_fenced = following.is_fenced();
         Continuity {
             jumps: following.jumps,
             is_fenced,
@@ -239,6 +255,9 @@ impl Shared {
         }
         if has_changed || !self.config.follow.urls.is_empty() {
             let new = self.continuity_of(now);
+            if new.relays != self.relays(before) {
+                self.follower.relay_changed_at.store(Some(Arc::new(Instant::now())));
+            }
             self.follower.continuity.send_if_modified(|old| {
                 let new = Continuity { is_stale: old.is_stale && is.follows(), ..new };
                 std::mem::replace(old, new) != new
@@ -247,11 +266,8 @@ impl Shared {
         if was.discarded_at != is.discarded_at {
             self.compaction_hashes.clear();
         }
-        if was.phase != is.phase && self.lifecycle.is_ready() {
-            info!(
-                phase = is.phase().as_str_name().to_lowercase(),
-                "the state of following has changed"
-            );
+        if was.phase.name() != is.phase.name() && self.lifecycle.is_ready() {
+            info!(phase = is.phase.name(), "the state of following has changed");
         }
     }
 }

@@ -8,8 +8,9 @@ use crate::net::dialer::{Dialer, open, root_cause, within};
 use crate::node::peers::connection::CLOSED;
 use futures_util::future::select_ok;
 use hyper_util::rt::TokioIo;
+use proto::members::cluster_health_client::ClusterHealthClient;
 use proto::members::members_client::MembersClient;
-use proto::members::{ProgressRequest, ProgressResponse};
+use proto::members::{HealthReport, HealthRequest, ProgressRequest, ProgressResponse};
 use proto::status::cluster_status_client::ClusterStatusClient;
 use proto::status::{MemberPart, PartRequest};
 use replica::Member;
@@ -87,6 +88,13 @@ pub async fn progress_at(dialer: &Dialer, url: &Url) -> Option<ProgressResponse>
     // A TLS handshake takes up to two more round trips.
     let timeout = if url.is_tls() { 2 * PEER_CONNECT_TIMEOUT } else { PEER_CONNECT_TIMEOUT };
     within(timeout, connect(dialer, url, timeout)).await.ok().map(|(_, progress)| progress)
+}
+
+/// Requests the report of the member at a URL, without a timeout.
+pub(super) async fn health_at(dialer: &Dialer, url: &Url) -> Result<HealthReport, String> {
+    let mut client = ClusterHealthClient::new(channel(dialer.dial(url).await?).await?);
+    let report = client.report(HealthRequest::default()).await;
+    Ok(report.map_err(|status| status.message().to_owned())?.into_inner())
 }
 
 /// Requests a member's part of the status at all of its URLs; `None` from an older release.

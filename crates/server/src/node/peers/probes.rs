@@ -5,11 +5,13 @@
 use crate::base::urls::Url;
 use crate::net::addresses::PeerAddresses;
 use crate::net::connections::resolver::is_unknown_name;
-use crate::net::dialer::{Dialer, open, response_timeout};
+use crate::net::dialer::{Dialer, open, response_timeout, within};
 use crate::node::peers::calls;
 use raft::NodeId;
-use replica::Member;
+use replica::{Marks, Member};
+use std::path::Path;
 use tasks::join_few;
+use wal::FileDisk;
 
 /// The result of a probe.
 #[derive(Debug, PartialEq, Eq)]
@@ -51,6 +53,15 @@ pub async fn probe_all(
 pub async fn member_at(dialer: &Dialer, url: &Url) -> Option<NodeId> {
     let (_, progress) = calls::connect(dialer, url, response_timeout(url)).await.ok()?;
     Some(NodeId(progress.member_id))
+}
+
+/// Returns whether the member at a URL is known to have another history than the log in `files`.
+pub async fn has_other_history(dialer: &Dialer, url: &Url, files: &Path) -> bool {
+    let Ok(report) = within(response_timeout(url), calls::health_at(dialer, url)).await else {
+        return false;
+    };
+    let marks = FileDisk::open_read_only(files).ok().and_then(|disk| Marks::of(&disk).ok());
+    marks.is_some_and(|it| it.has_other_name(report.history_number))
 }
 
 async fn probe(dialer: &Dialer, url: &Url) -> Found {

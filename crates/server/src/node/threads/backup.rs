@@ -85,6 +85,11 @@ impl archive::Member for Member {
 
     fn archive(&self) -> LocalBoxFuture<'_, io::Result<Archive>> {
         Box::pin(async {
+            if self.state().cluster.ancestry.is_trial() {
+                return Err(io::Error::other(
+                    "a trial restore uploads nothing; remove --backup-url",
+                ));
+            }
             let (location, creates) =
                 (self.config.location.clone(), self.may_create.replace(false));
             let opened = spawn_blocking(move || {

@@ -113,6 +113,12 @@ impl Identifier {
         }
     }
 
+    /// Returns whether this cluster has signed a token, within the time-to-live.
+    pub fn has_issued(&self, token: &[u8], auth: &Auth) -> bool {
+        let now = unix_millis();
+        self.verify(token, auth, now).is_some_and(|it| now < it.ends.into_inner())
+    }
+
     /// Returns the actor of a request. Credentials are ignored while authentication is disabled.
     ///
     /// # Errors

@@ -1,17 +1,20 @@
-//! Generations, which order the clusters that have accepted writes, and the steps that change which
-//! cluster is the source.
+//! The steps that change the phase, and the generations that order the clusters which claim one place.
 //!
 //! A generation is about the first revision of a cluster's time as primary. So the state of a release
 //! without generations implies one, and a promotion without the source exceeds every earlier one.
 
-use super::{Following, SKIPPED_REVISIONS, takeover_skip};
-use crate::state::auth::Auth;
+use super::steps::Parts;
+use super::{
+    FENCES_MAX, Fenced, Following, Phase, SKIPPED_REVISIONS, Stage, Standby, Tenure, takeover_skip,
+};
 use crate::state::feature_level::FeatureLevel;
 use raft::Index;
-use store::Store;
-use wire::checkpoint::following::Phase;
+use store::{Address, Store};
 use wire::checkpoint::{self as pb, PartialCopy, Successor};
-use wire::log::{Start, StepDown};
+use wire::log::{Attach, Promote, Start, StepDown};
+
+/// The changes that one entry undoes: a few milliseconds.
+const UNDONE_CHANGES_MAX: usize = 4096;
 
 /// Returns the lowest generation of a cluster that was promoted with its source's data up to a
 /// revision; 0 if that is 0.
@@ -26,169 +29,256 @@ pub fn implied_generation(promoted_at: i64, was_source_lost: bool) -> i64 {
 impl Following {
     /// Returns the state of a cluster that was restored from a backup of this generation.
     pub fn restored(generation: i64) -> Following {
-        Following(pb::Following { generation, ..pb::Following::default() })
+        Following { generation, ..Following::default() }
     }
 
     /// Returns the generation of the cluster's data; 0 if no promotion is known.
     pub fn generation(&self) -> i64 {
-        implied_generation(self.promoted_at, self.was_source_lost).max(self.0.generation)
-    }
-
-    pub(super) fn highest_known_generation(&self) -> i64 {
-        let of_successor = self.successor.map_or(0, |it| it.generation);
-        self.generation().max(of_successor).max(self.abandoned_generation)
+        implied_generation(self.promoted_at(), self.was_source_lost()).max(self.generation)
     }
 
     /// Returns the id of the cluster at the known URLs: the successor, or else the last source; 0 if
     /// there is none.
     pub fn counterpart(&self) -> u64 {
-        self.successor.map_or(self.source, |it| it.cluster)
+        self.successor().map_or(self.source, |it| it.cluster)
     }
 
     /// Returns whether the cluster should follow its successor without an operator: that has fenced
     /// it first, and has all of its revisions.
     pub fn should_follow_successor(&self, revision: i64) -> bool {
         let has_all = |it: Successor| it.is_planned && it.common_revision == revision;
-        !self.is_stopped && self.successor.is_some_and(has_all)
+        !self.is_stopped && self.successor().is_some_and(has_all)
     }
 
     /// Notes the entry that has emptied the store.
     pub(crate) fn note_discarded(&mut self, entry: Index) {
-        self.0.discarded_at = entry.0;
+        self.discarded_at = entry.0;
     }
 
-    pub(super) fn start(&mut self, start: &Start, store: &mut Store, auth: &Auth) -> bool {
-        let is_changing = matches!(self.phase(), Phase::Promoting | Phase::TakingOver);
-        let (had_taken_over, first_attempt) = (self.was_source_lost, self.first_attempt);
+    fn highest_known_generation(&self) -> i64 {
+        let of_successor = self.successor().map_or(0, |it| it.generation);
+        self.generation().max(of_successor).max(self.abandoned_generation)
+    }
+
+    pub(super) fn start(&mut self, start: &Start, parts: &mut Parts<'_>) -> bool {
+        let (had_taken_over, first_attempt) = (self.was_source_lost(), self.first_attempt);
         // A standby that began with `--follow` knows its source's generation only by the revisions.
-        let discarded = if start.discards { store.revision().0 } else { 0 };
-        let known = self.highest_known_generation().max(discarded);
+        let discarded = if start.discards { parts.store.revision().0 } else { 0 };
+        let (known, ancestry) =
+            (self.highest_known_generation().max(discarded), start.ancestry.as_ref());
         match start.attach {
-            _ if is_changing => return false,
             None if self.counterpart() == 0 => return false,
-            None => self.0.is_stopped = false,
+            None => self.is_stopped = false,
             // A standby's session changes at each connection, and is no reason to refuse.
             Some(_) if !self.follows() && start.session != self.session => return false,
-            Some(_) if start.discards && self.is_primary() => return false,
-            Some(ref attach) if start.discards => {
-                store.clear();
-                let address = store.as_view().end().0;
-                self.0.partial = Some(PartialCopy { address, ..Default::default() });
-                self.0.jumps += 1;
-                self.follow(attach);
+            Some(_) if start.discards && self.is_primary() && self.detached_at() == 0 => {
+                return false;
             }
-            Some(ref attach) if !self.attach(attach, store, auth) => return false,
+            Some(ref attach) if start.discards => {
+                parts.store.clear();
+                self.jumps += 1;
+                self.follow(attach, first_copy(parts.store));
+                parts.adopt(ancestry);
+            }
+            Some(ref attach) if !self.attach(attach, ancestry, parts) => return false,
             Some(_) => {}
         }
         // A cluster that has never followed has no attempts yet, and the id 0 is that of an operator's fence.
         if had_taken_over && first_attempt != 0 && start.attach.is_some() {
             // As primary it fenced its rivals with the id of the next attempt. Such a fence may still
             // arrive at the new source, and is lifted only if that attempt counts as given up.
-            (self.0.first_attempt, self.0.attempts) = (first_attempt, self.attempts + 1);
+            (self.first_attempt, self.attempts) = (first_attempt, self.attempts + 1);
         }
-        let kept = if start.attach.is_some() { 0 } else { self.0.generation };
-        self.0.generation = start.generation.max(kept);
+        let kept = if start.attach.is_some() { 0 } else { self.generation };
+        self.generation = start.generation.max(kept);
         if start.attach.is_some() && known > start.generation {
-            self.0.abandoned_generation = known;
+            self.abandoned_generation = known;
         }
         if !start.urls.is_empty() {
-            self.0.urls.clone_from(&start.urls);
+            self.urls.clone_from(&start.urls);
         }
-        self.0.relays = if start.relays { Some(true) } else { self.relays };
+        self.relays = if start.relays { Some(true) } else { self.relays };
         true
+    }
+
+    pub(super) fn attach(
+        &mut self,
+        attach: &Attach,
+        ancestry: Option<&pb::Ancestry>,
+        parts: &mut Parts<'_>,
+    ) -> bool {
+        let may_keep_data = self.is_fenced() || self.stage() == Some(Stage::Following);
+        if attach.revision == 0 && self.is_unused(parts.store.as_view(), parts.auth) {
+            self.follow(attach, first_copy(parts.store));
+        } else if attach.revision == parts.store.revision().0 && may_keep_data {
+            self.follow(attach, self.partial());
+        } else {
+            return false;
+        }
+        parts.adopt(ancestry);
+        true
+    }
+
+    /// Begins to follow, and keeps only the state that does not concern an earlier source.
+    fn follow(&mut self, attach: &Attach, partial: Option<PartialCopy>) {
+        let Following { session, first_attempt, attempts, user_changes, .. } = *self;
+        let Following { jumps, relays, discarded_at, .. } = *self;
+        *self = Following {
+            phase: Phase::Standby(Standby { partial, ..Standby::default() }),
+            source: attach.source,
+            session: session.wrapping_add(1),
+            first_attempt: if attempts == 0 { attach.first_attempt } else { first_attempt },
+            attempts,
+            user_changes,
+            jumps,
+            urls: std::mem::take(&mut self.urls),
+            relays,
+            discarded_at,
+            ..Following::default()
+        };
+    }
+
+    pub(super) fn promote(&mut self, promote: &Promote, parts: &mut Parts<'_>) -> bool {
+        let revision = parts.store.revision().0;
+        let is_current = |it: &&Standby| it.partial.is_none() && it.difference.is_none();
+        let Some(standby) =
+            self.standby().filter(is_current).filter(|_| revision == promote.revision)
+        else {
+            return false;
+        };
+        promote.settings.iter().for_each(|it| standby.update(it, parts.store, parts.auth));
+        self.generation = self.generation.saturating_add(i64::from(self.generation > 0));
+        parts.ancestry.fork(revision, false);
+        self.begin(Tenure::Promoted { revision, was_source_lost: false });
+        true
+    }
+
+    pub(super) fn take_over(&mut self, parts: &mut Parts<'_>) -> bool {
+        let (store, known) = (&mut *parts.store, self.highest_known_generation());
+        let revision = self.whole_revision(store.revision().0);
+        let Phase::Standby(standby) = &mut self.phase else { return false };
+        if revision == 0 || standby.stage == Stage::Promoting {
+            return false;
+        }
+        standby.stage = Stage::TakingOver;
+        if let Some(partial) = &mut standby.partial
+            && let Some(next) = store.undo_from(Address(partial.address), UNDONE_CHANGES_MAX)
+        {
+            partial.address = next.0;
+            return true;
+        }
+        // The copy may be from before the source's own promotion.
+        store.compact_up_to(
+            store.revision().0.max(known).saturating_add(takeover_skip(parts.level)),
+        );
+        if parts.level >= FeatureLevel::SWITCHOVER {
+            self.generation = store.revision().0;
+        }
+        self.jumps += 1;
+        parts.ancestry.fork(revision, false);
+        self.begin(Tenure::Promoted { revision, was_source_lost: true });
+        true
+    }
+
+    pub(super) fn take_back(&mut self, parts: &mut Parts<'_>) -> bool {
+        let Phase::Fenced(Fenced { tenure, ref fences, successor }) = self.phase else {
+            return false;
+        };
+        let own = parts.store.revision().0;
+        let revision = match (successor, tenure) {
+            (Some(successor), _) => successor.common_revision.min(own).max(1),
+            // An operator has promoted the copy in place of its former source.
+            (None, Tenure::Detached { revision }) if *fences == [0] => {
+                parts.ancestry.rejoin();
+                revision
+            }
+            (None, _) => own,
+        };
+        let last = own.max(self.highest_known_generation());
+        parts.store.compact_up_to(last.saturating_add(takeover_skip(FeatureLevel::SWITCHOVER)));
+        (self.source, self.generation) = (self.counterpart(), parts.store.revision().0);
+        self.jumps += 1;
+        parts.ancestry.fork(own, false);
+        self.begin(Tenure::Promoted { revision, was_source_lost: true });
+        true
+    }
+
+    pub(super) fn withdraw(&mut self, parts: &mut Parts<'_>) -> bool {
+        let (known, revision) = (self.highest_known_generation(), self.promoted_at());
+        if revision == 0 || self.successor().is_some() || !self.leave(revision, parts) {
+            return false;
+        }
+        // A cluster below this feature level compares only generations, and must not yield either.
+        (self.generation, self.abandoned_generation) = (0, known);
+        true
+    }
+
+    /// Makes the cluster independent of its source, from which it has this revision. Fences stay.
+    pub(super) fn leave(&mut self, revision: i64, parts: &mut Parts<'_>) -> bool {
+        if parts.level < FeatureLevel::HISTORIES {
+            return false;
+        }
+        let (before, tenure) = (self.phase.clone(), Tenure::Detached { revision });
+        self.begin(tenure);
+        if let Phase::Fenced(fenced) = before {
+            self.phase = Phase::Fenced(Fenced { tenure, ..fenced });
+        }
+        self.rivals.clear();
+        parts.ancestry.fork(parts.store.revision().0, true);
+        true
+    }
+
+    fn begin(&mut self, tenure: Tenure) {
+        (self.phase, self.session) = (Phase::Primary(tenure), self.session.wrapping_add(1));
+        (self.is_stopped, self.obstacle) = (false, None);
     }
 
     pub(super) fn step_down(&mut self, step: &StepDown) -> bool {
-        let Some(successor) = step.successor else { return false };
-        let is_planned = successor.is_planned && self.fences.contains(&step.fence);
-        let known = self.successor.map_or(self.generation(), |it| it.generation);
-        if step.session != self.session
-            || !matches!(self.phase(), Phase::Primary | Phase::Fenced)
-            || successor.generation < known && !(is_planned && self.successor.is_none())
-        {
+        let (Some(successor), earlier) = (step.successor, self.successor()) else { return false };
+        let is_planned = successor.is_planned && self.fences().contains(&step.fence);
+        let known = earlier.map_or(self.generation(), |it| it.generation);
+        if successor.generation < known && !(is_planned && earlier.is_none()) {
             return false;
         }
+        self.fence(step.fence);
         // A repeated step finds the fence that the first one has raised.
-        if self.successor.is_none_or(|it| it.generation != successor.generation) {
-            self.0.successor = Some(Successor { is_planned, ..successor });
-            self.0.is_stopped = false;
-            self.0.obstacle.clear();
+        if let Phase::Fenced(fenced) = &mut self.phase
+            && earlier.is_none_or(|it| it.generation != successor.generation)
+        {
+            fenced.successor = Some(Successor { is_planned, ..successor });
+            (self.is_stopped, self.obstacle) = (false, None);
         }
         if !step.urls.is_empty() {
-            self.0.urls.clone_from(&step.urls);
+            self.urls.clone_from(&step.urls);
         }
-        self.fence(step.fence);
         true
     }
 
-    pub(super) fn take_back(&mut self, session: u64, store: &mut Store) -> bool {
-        if session != self.session || self.phase() != Phase::Fenced {
-            return false;
+    pub(super) fn fence(&mut self, id: u64) -> bool {
+        if let Phase::Primary(tenure) = self.phase {
+            self.phase = Phase::Fenced(Fenced { tenure, fences: Vec::new(), successor: None });
         }
-        let known = self.highest_known_generation();
-        let (own, successor) = (store.revision().0, self.0.successor.take());
-        let skip = takeover_skip(FeatureLevel::SWITCHOVER);
-        store.compact_up_to(own.max(known).saturating_add(skip));
-        self.0.source = successor.map_or(self.source, |it| it.cluster);
-        self.0.promoted_at = successor.map_or(own, |it| it.common_revision.min(own).max(1));
-        (self.0.generation, self.0.was_source_lost) = (store.revision().0, true);
-        self.0.fences.clear();
-        self.0.jumps += 1;
-        self.become_primary();
+        let Phase::Fenced(Fenced { fences, .. }) = &mut self.phase else { return false };
+        match fences.binary_search(&id) {
+            Err(place) if fences.len() < FENCES_MAX => {
+                fences.insert(place, id);
+                self.was_fenced = true;
+                true
+            }
+            found => found.is_ok(),
+        }
+    }
+
+    pub(super) fn unfence(&mut self, id: u64) -> bool {
+        let Phase::Fenced(fenced) = &mut self.phase else { return false };
+        fenced.fences.retain(|fence| *fence != id);
+        if fenced.fences.is_empty() && fenced.successor.is_none() {
+            self.phase = Phase::Primary(fenced.tenure);
+        }
         true
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use wire::log::Attach;
-
-    #[test]
-    fn takeover_exceeds_a_generation_from_before_the_source_was_restored() {
-        let (known, phase) = (5 * takeover_skip(FeatureLevel::LATEST), Phase::Following.into());
-        for (generation, revision) in [(known, 2), (0, known)] {
-            let mut following =
-                Following(pb::Following { phase, generation, ..Default::default() });
-            let mut store = Store::new();
-            store.compact_up_to(revision);
-            for generation in [9, 7] {
-                let attach = Some(Attach { source: 1, revision: 1, first_attempt: 20 });
-                let start = Start { attach, generation, discards: true, ..Start::default() };
-                assert!(following.start(&start, &mut store, &Auth::default()));
-                assert_eq!(following.generation(), generation);
-            }
-            following.0.partial = None;
-            assert!(following.take_over(FeatureLevel::LATEST, &mut store));
-            assert!(following.generation() > known);
-        }
-    }
-
-    #[test]
-    fn late_list_of_rivals_restores_no_dropped_url() {
-        use wire::log::{SetRivals, follow_change::Step};
-        let urls = vec!["a".to_owned(), "b".to_owned()];
-        let rivals = vec![pb::Rival { urls: urls.clone(), ..Default::default() }];
-        let mut following = Following(pb::Following { urls, ..Default::default() });
-        let applied = [vec![], vec!["a".to_owned()], vec![]].map(|dropped_urls| {
-            let step = SetRivals { session: 0, rivals: rivals.clone(), dropped_urls };
-            following.apply_switchover(&Step::SetRivals(step), &mut Store::new(), &Auth::default())
-        });
-        assert_eq!(applied, [true, true, false]);
-        assert_eq!([&following.urls, &following.rivals[0].urls], [&["b"]; 2]);
-    }
-
-    #[test]
-    fn following_after_a_takeover_gives_up_its_fence_but_never_the_operators() {
-        for (first_attempt, given_up) in [(0, vec![]), (7, vec![7])] {
-            let (phase, mut store) = (Phase::Fenced.into(), Store::new());
-            let state =
-                pb::Following { phase, first_attempt, was_source_lost: true, ..Default::default() };
-            let attach =
-                Some(Attach { source: 1, revision: store.revision().0, first_attempt: 20 });
-            let (mut following, start) = (Following(state), Start { attach, ..Start::default() });
-            assert!(following.start(&start, &mut store, &Auth::default()));
-            assert_eq!(Vec::from_iter((0..30).filter(|id| following.has_given_up(*id))), given_up);
-        }
-    }
+fn first_copy(store: &Store) -> Option<PartialCopy> {
+    Some(PartialCopy { address: store.as_view().end().0, ..PartialCopy::default() })
 }

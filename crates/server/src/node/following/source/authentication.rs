@@ -65,6 +65,15 @@ async fn ignores_tokens(source: &SourceConnection) -> Result<bool, Status> {
     }
 }
 
+/// Returns whether the source lists its members to a client that has not logged in.
+pub(super) async fn lists_members_to_anybody(source: &SourceConnection) -> Result<bool, Status> {
+    let call = ("/etcdserverpb.Cluster/MemberList", HeaderMap::new());
+    match source.request(call, &Credentials::Token(Some(INVALID_TOKEN)), (&[], false)).await {
+        Err(status) if status.code() != Code::Unavailable => Ok(false),
+        responses => responses?.only().await.map(|_| true),
+    }
+}
+
 /// Attempts a login without a name, which no user has.
 async fn checks_logins(source: &SourceConnection) -> Result<bool, Status> {
     let call = ("/etcdserverpb.Auth/Authenticate", HeaderMap::new());

@@ -130,6 +130,12 @@ impl follow::Host for FollowHost<'_> {
             is_source_fenced: lag.is_source_fenced,
             source_kind: link.responding().map(|it| it.kind),
             source_client_urls: link.source_client_urls(),
+            has_open_member_list: link.has_open_member_list(&state),
+            silence_of_standbys: self
+                .service
+                .follower
+                .standbys
+                .silence(&state.cluster.following.standbys),
             of_rivals: link.of_rivals().values().flatten().cloned().collect(),
             has_quorum: state.has_quorum,
             leader_lacks_source: state.status.leader.is_some_and(lacks_source),

@@ -1,5 +1,6 @@
 //! The connections to the source that a member's clients share, and the lag that it measures.
 
+use super::authentication::lists_members_to_anybody;
 use super::client_urls::ClientUrls;
 use super::pool::Pool;
 use super::wide_watches::WideWatches;
@@ -52,6 +53,8 @@ struct Probes {
     fences: Vec<u64>,
     /// The source's alarms that refuse the writes which this member relays.
     alarms: Vec<AlarmMember>,
+    /// Whether etcd lists its members without a login, which it may do because it has no users.
+    lists_members_to_anybody: bool,
 }
 
 /// A member's distance from the source.
@@ -121,6 +124,7 @@ impl Link {
         source: &Connected,
     ) -> Result<(), follow::Error> {
         let (service, mut fences_due) = (host.service, Instant::now());
+        let (mut lists_members, mut has_warned) = (source.kind == Kind::Etcd, false);
         while service.probes_source(&service.published.load()) {
             source.require(service.published.load().cluster.following.counterpart())?;
             if source.kind == Kind::RaftKv || fences_due <= Instant::now() {
@@ -137,8 +141,19 @@ impl Link {
                         fences.contains(&it.member_id) || following.is_own_fence(it.member_id);
                     it.alarm() == AlarmType::Nospace || source.kind == Kind::Etcd && !is_fence
                 });
+                // Not after a denial, because etcd logs each.
+                lists_members = lists_members
+                    && lists_members_to_anybody(&source.connection)
+                        .await
+                        .map_err(follow::Error::of_source)?;
                 let probes = &mut *self.lock();
                 (probes.fences, probes.alarms) = (fences, alarms);
+                probes.lists_members_to_anybody = lists_members;
+            }
+            if self.has_open_member_list(&service.published.load())
+                && !std::mem::replace(&mut has_warned, true)
+            {
+                tracing::warn!("{}", follow::OPEN_MEMBER_LIST);
             }
             self.source.send_if_modified(|shared| shared.replace(Arc::clone(source)).is_none());
             let probe = (Instant::now(), source.revision().await?);
@@ -186,6 +201,11 @@ impl Link {
             failure: probes.failure.clone().or_else(|| self.relayed.failure()),
             is_source_fenced: probes.has_foreign_fence(&state) && probes.failure.is_none(),
         }
+    }
+
+    /// Returns whether the source has users, and still lists its members without a login.
+    pub fn has_open_member_list(&self, state: &ReadState) -> bool {
+        state.cluster.auth.is_enabled() && self.lock().lists_members_to_anybody
     }
 
     /// Returns the source's alarms as of the last successful probe.

@@ -1,0 +1,62 @@
+//! The commands that make a cluster independent: `follow detach` and `follow withdraw`.
+
+use crate::error::Error;
+use crate::host::Host;
+use crate::source::Source;
+use crate::standbys;
+use crate::state::{State, commit};
+use wire::log::follow_change::Step;
+
+const WAY_BACK: &str = "`raft-kv follow restart` discards its data, and makes it a standby again.";
+
+/// Makes a standby accept writes, while its source stays primary.
+pub(crate) async fn detach(
+    host: &impl Host,
+    state: State,
+    is_dry_run: bool,
+) -> Result<String, Error> {
+    let (cluster, source) = (host.cluster_id(), state.following().source);
+    let (revision, is_stopped) = (state.store.revision().0, state.following().is_stopped);
+    drop(state);
+    if is_dry_run {
+        return Ok(format!(
+            "Cluster {cluster:x} would keep revision {revision}, accept writes, and copy no more from \
+             cluster {source:x}, which would stay primary without this standby. Nothing was changed."
+        ));
+    }
+    commit(host, Step::Detach(true)).await?;
+    let revision = host.state().following().detached_at();
+    let is_told = !is_stopped
+        && async { standbys::report(host, &Source::any(host, 0).await?).await }.await.is_ok();
+    let note = if is_told {
+        ""
+    } else {
+        " A Raft-KV source reports a silent standby until you run `raft-kv follow stop URLS` there, \
+         with this cluster's URLs."
+    };
+    Ok(format!(
+        "Detached at revision {revision}. This cluster accepts writes, and cluster {source:x} stays \
+         primary.{note}\n{WAY_BACK}"
+    ))
+}
+
+/// Gives up the claims of a promoted cluster.
+pub(crate) async fn withdraw(
+    host: &impl Host,
+    state: State,
+    is_dry_run: bool,
+) -> Result<String, Error> {
+    let (cluster, session) = (host.cluster_id(), state.following().session);
+    drop(state);
+    if is_dry_run {
+        return Ok(format!(
+            "Cluster {cluster:x} would no longer fence the clusters that it has replaced, so they would \
+             accept writes beside it. Nothing was changed."
+        ));
+    }
+    commit(host, Step::Withdraw(session)).await?;
+    Ok(format!(
+        "Withdrawn. This cluster fences no other, and none steps down for it. One that is fenced \
+         already stays so, until you run `raft-kv follow unfence` there.\n{WAY_BACK}"
+    ))
+}

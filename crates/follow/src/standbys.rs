@@ -1,0 +1,55 @@
+//! A standby's reports to its source, which lists its standbys so that a silent one is noticed.
+
+use crate::error::Error;
+use crate::host::{Connection, Host, Kind};
+use crate::source::{Source, implemented};
+use crate::state::{Member, propose};
+use proto::follow::StandbyReport;
+use replica::STANDBYS_MAX;
+use tonic::Status;
+use wire::checkpoint::KnownStandby;
+use wire::log::follow_change::Step;
+
+/// The number of a standby's URLs that are listed, and the length of each.
+const URLS_MAX: usize = 16;
+const URL_BYTES_MAX: usize = 512;
+
+/// Tells the source that this cluster follows it, or no longer does.
+pub(crate) async fn report(
+    host: &impl Host,
+    source: &Source<impl Connection>,
+) -> Result<(), Error> {
+    if source.kind != Kind::RaftKv {
+        return Ok(());
+    }
+    let (state, mut report) = (host.state(), StandbyReport::default());
+    (report.cluster_id, report.client_urls) = (host.cluster_id(), state.client_urls());
+    report.has_left = state.following().detached_at() > 0;
+    drop(state);
+    let sent = source.call::<()>("/raftkv.follow.v1.Standbys/Report", report).await;
+    implemented(sent).map(drop).map_err(Error::of_source)
+}
+
+/// Serves the RPC `Report`. It commits an entry only if the list changes.
+///
+/// # Errors
+/// When that entry cannot be committed.
+pub async fn serve_report(member: &impl Member, mut report: StandbyReport) -> Result<(), Status> {
+    report.client_urls.retain(|it| it.len() <= URL_BYTES_MAX);
+    report.client_urls.truncate(URLS_MAX);
+    let new = KnownStandby { cluster: report.cluster_id, urls: report.client_urls };
+    let state = member.state();
+    let listed = &state.following().standbys;
+    let step = match listed.iter().find(|it| it.cluster == new.cluster) {
+        _ if !state.has_identity() || !state.following().is_primary() => None,
+        Some(_) if report.has_left => Some(Step::ForgetStandby(new.cluster)),
+        Some(known) if *known != new => Some(Step::NoteStandby(new)),
+        None if !report.has_left && listed.len() < STANDBYS_MAX => Some(Step::NoteStandby(new)),
+        Some(_) | None => None,
+    };
+    drop(state);
+    if let Some(step) = step {
+        propose(member, step).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,173 @@
+//! Operators test a standby, and production does not notice.
+
+use raft_kv_client::Get;
+
+use super::{FAIL_OVER, pair, pair_with, restore};
+use crate::support::block_on;
+use crate::support::command::{assert_prints, stdout};
+use crate::support::http1::Http;
+use crate::support::ports::free_port;
+use crate::support::site::{Site, put};
+use crate::support::store::until;
+
+const METRICS: &str = "--listen-metrics-urls=http://";
+
+/// Returns a primary and its standby after a switchover and back, so that the first watches the second.
+async fn drilled_pair() -> (Site, Site) {
+    let metrics = format!("{METRICS}127.0.0.1:{}", free_port());
+    let (first, second) = pair_with(1, 1, &[&metrics]).await;
+    second.succeeds("follow promote --yes").await;
+    first.succeeds("follow promote --yes").await;
+    second.until_state("following").await;
+    (first, second)
+}
+
+/// Waits until production has looked at the other cluster repeatedly, and checks that both accept writes.
+async fn assert_both_serve(production: &Site, other: &Site) {
+    let flags = &other.cluster.members[0].flags;
+    let endpoint = flags.iter().find_map(|it| it.strip_prefix(METRICS)).unwrap();
+    let looks = || {
+        let page = Http::new(endpoint).get("/metrics").1;
+        let texts = ["grpc_server_started_total", "\"Status\"", "raftkv.follow.v1.Follow"];
+        let line = page.lines().find(|line| texts.iter().all(|it| line.contains(it))).unwrap();
+        line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()
+    };
+    let before = looks();
+    until("production has looked", async || looks() >= before + 3).await;
+    for site in [production, other] {
+        put(&site.bob(), "key-z", "serves").await;
+    }
+}
+
+#[test]
+fn detached_copy_accepts_writes_beside_its_source_until_one_command_attaches_it() {
+    block_on(async {
+        let (production, copy) = drilled_pair().await;
+        until("it is listed", async || production.succeeds("status").await.contains("the standby"))
+            .await;
+        assert_prints(&copy.run(FAIL_OVER).await, false, &["follow detach"]);
+        assert_prints(&copy.run("follow detach --yes").await, false, &["follow relay off"]);
+        copy.succeeds("follow relay off").await;
+        assert_prints(&copy.run("follow detach").await, false, &["--yes"]);
+        let [before, of_copy] = [production.status().await, copy.status().await];
+        assert_eq!(before["history"], of_copy["history"]);
+        copy.succeeds("follow detach --yes").await;
+        let [after, of_copy] = [production.status().await, copy.status().await];
+        for field in ["state", "revision", "generation", "history"] {
+            assert_eq!(after[field], before[field], "{field}");
+        }
+        assert!(of_copy["state"] == "detached" && of_copy["generation"] == before["generation"]);
+        assert_ne!(of_copy["history"], before["history"]);
+        assert!(!production.succeeds("status").await.contains("the standby"));
+
+        copy.succeeds("del key-a").await;
+        assert_both_serve(&production, &copy).await;
+        assert_prints(&copy.run("follow promote --yes").await, false, &["follow restart"]);
+        copy.succeeds("follow restart --yes").await;
+        copy.succeeds("follow verify").await;
+        assert_eq!(copy.bob().get_text("key-a").await.unwrap().unwrap(), "first");
+    });
+}
+
+#[test]
+fn detached_copy_takes_the_place_of_a_lost_source_only_by_a_promotion() {
+    block_on(async {
+        let (mut production, copy) = pair(1, 1).await;
+        copy.succeeds("follow detach --yes").await;
+        assert_prints(&copy.run(FAIL_OVER).await, false, &["the source responds"]);
+        production.kill();
+        let named = format!(
+            "This fences cluster {}",
+            copy.status().await["source_cluster_id"].as_str().unwrap()
+        );
+        assert_prints(&copy.run("follow promote --source-lost --dry-run").await, true, &[&named]);
+        copy.succeeds(FAIL_OVER).await;
+        production.start();
+        production.until_state("fenced").await;
+    });
+}
+
+#[test]
+fn production_yields_to_a_rehearsed_failover_only_while_its_claim_stands() {
+    block_on(async {
+        let (mut production, second) = drilled_pair().await;
+        production.kill();
+        second.succeeds(FAIL_OVER).await;
+        assert!(second.succeeds("follow stop").await.contains("Its claim stands"));
+        second.succeeds("follow fence --yes").await;
+        production.start();
+        production.until_obstacle("If that was a rehearsal").await;
+        put(&production.bob(), "key-a", "production").await;
+
+        second.succeeds("follow withdraw --yes").await;
+        assert_eq!(second.status().await["state"], "fenced");
+        second.succeeds("follow unfence --yes").await;
+        assert_both_serve(&production, &second).await;
+        production.succeeds("follow status").await;
+    });
+}
+
+#[test]
+fn stop_withdraws_nothing_and_a_withdrawal_never_unfences() {
+    block_on(async {
+        let (mut first, second) = drilled_pair().await;
+        first.kill();
+        second.succeeds(FAIL_OVER).await;
+        second.succeeds("follow stop").await;
+        first.start();
+        first.until_state("fenced").await;
+        second.succeeds("follow withdraw --yes").await;
+        assert_prints(&first.run("put key-a 2").await, false, &["fenced"]);
+        first.succeeds("follow unfence --yes").await;
+        assert_both_serve(&first, &second).await;
+    });
+}
+
+#[test]
+fn failover_fences_a_restore_of_the_old_primary_with_another_cluster_id() {
+    block_on(async {
+        let (mut first, second) = pair(1, 1).await;
+        let file = first.path("old.db");
+        stdout(first.run(&format!("snapshot save {file}")).await);
+        first.cluster.members[0].set_flag("initial-cluster-token", "restored");
+        restore(&mut first, &file);
+        second.succeeds(FAIL_OVER).await;
+        first.start();
+        first.until_state("fenced").await;
+    });
+}
+
+#[test]
+fn relay_serves_serializable_reads_from_its_copy_once_the_source_is_lost() {
+    block_on(async {
+        let (mut production, standby) = drilled_pair().await;
+        let revision = put(&standby.bob(), "key-a", "relayed").await;
+        until("the put is copied", async || standby.status().await["revision"] == revision).await;
+        production.kill();
+        for user in [standby.client("alice"), standby.bob()] {
+            let read = async |key| user.get(Get::key(key).serializable()).await;
+            until("the copy serves", async || read("key-a").await.is_ok()).await;
+            assert_eq!(read("key-a").await.unwrap().kvs[0].value, "relayed");
+            assert_eq!(
+                read("closed").await.unwrap_err().code(),
+                raft_kv_client::Code::PermissionDenied
+            );
+        }
+        assert!(!standby.run("get key-a --command-timeout=1s").await.status.success());
+    });
+}
+
+#[test]
+fn primary_lists_its_standby_after_a_restart_until_an_operator_forgets_it() {
+    block_on(async {
+        let (mut primary, mut standby) = pair(1, 1).await;
+        let url = format!("https://{}", standby.cluster.endpoints()[0]);
+        until("it is listed", async || primary.status().await["standby_urls"][0] == url).await;
+        standby.kill();
+        primary.kill();
+        primary.start();
+        assert!(primary.succeeds("status").await.contains("last reported"));
+        assert!(primary.succeeds(&format!("follow stop {url}")).await.contains("no longer lists"));
+        assert!(!primary.succeeds("status").await.contains("the standby"));
+    });
+}

@@ -1,0 +1,76 @@
+//! A cluster of release 0.3.0 and one of this build follow and replace each other.
+
+use super::binary;
+use crate::support::cluster::Kind;
+use crate::support::command::assert_prints;
+use crate::support::run_alone;
+use crate::support::site::{Site, put};
+use crate::support::store::until;
+
+#[test]
+#[ignore = "needs a binary of commit c965d5f4 in RAFT_KV_BINARY_C965D5F4"]
+fn pair_with_c965d5f4_switches_over_and_fails_over_in_both_directions() {
+    run_alone(async {
+        let mut old = Site::source(Kind::RaftKv, 1, Some(&binary("c965d5f4"))).await;
+        let mut new = old.start_follower(1, &[]).await;
+        old.kill();
+        old.point_at(&new);
+        old.cluster.members[0].remove_flag("follow");
+        old.start();
+        for (standby, primary) in [(&new, &old), (&old, &new), (&new, &old)] {
+            standby.succeeds("follow promote --yes").await;
+            primary.until_state("following").await;
+            put(&standby.bob(), "key-a", "switched").await;
+        }
+        for _ in 0..2 {
+            // The names stand for the roles from here on.
+            new.kill();
+            old.succeeds("follow promote --source-lost --yes").await;
+            // Only the returning primary can then find the other.
+            old.succeeds("follow stop").await;
+            new.start();
+            new.until_state("fenced").await;
+            new.succeeds("follow restart --yes").await;
+            new.succeeds("follow verify").await;
+            std::mem::swap(&mut old, &mut new);
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs a binary of commit c965d5f4 in RAFT_KV_BINARY_C965D5F4"]
+fn members_of_both_builds_agree_on_each_step_of_a_held_standby() {
+    run_alone(async {
+        let mut source = Site::source(Kind::RaftKv, 1, None).await;
+        let mut mixed = source.follower(3, &[]);
+        mixed.cluster.members[0].program = Some(binary("c965d5f4"));
+        mixed.start();
+        mixed.until_state("following").await;
+        source.kill();
+        source.point_at(&mixed);
+        source.cluster.members[0].remove_flag("follow");
+        source.start();
+        let at_new = format!("--endpoints={}", mixed.cluster.endpoints()[1]);
+        let refused = crate::support::command::run(
+            &[],
+            &format!("{} {at_new} follow detach --yes", mixed.root_flags()),
+        )
+        .await;
+        assert_prints(&refused, false, &["feature level 20"]);
+        for (site, command) in [
+            (&mixed, "follow verify"),
+            (&mixed, "follow promote --yes"),
+            (&mixed, "follow fence --yes"),
+            (&mixed, "follow unfence --yes"),
+            (&source, "follow promote --yes"),
+        ] {
+            site.succeeds(command).await;
+            // Members compare the digests of their checkpoints.
+            mixed.succeeds("defrag").await;
+        }
+        until("it follows again", async || mixed.run("follow status").await.status.success()).await;
+        for member in &mixed.cluster.members {
+            assert!(!member.log().contains(" ERROR "), "{}", member.log());
+        }
+    });
+}
