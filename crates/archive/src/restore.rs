@@ -169,6 +169,7 @@ impl History {
             )),
             None => {}
         }
+        warnings.extend(own_writes_of_copy(&replay, replay.revision()));
         Ok(Loaded {
             dataset: replay.dataset(),
             second: range.last.second,
@@ -250,6 +251,7 @@ impl History {
                     .to_owned(),
             );
         }
+        warnings.extend(own_writes_of_copy(&replay, revision));
         let named =
             names.filter(|it| it.revision >= revision).map(|it| it.second()).find(|it| *it != 0);
         let second = match search.second {
@@ -343,6 +345,17 @@ impl RevisionSearch {
             }
         }
     }
+}
+
+/// Returns a warning if a revision has writes of a detached copy, which may be test data.
+fn own_writes_of_copy(replay: &Replay, revision: Revision) -> Option<String> {
+    let common = replay.detached_at();
+    (common > 0 && revision.0 > common).then(|| {
+        format!(
+            "this state is from a detached copy, and its revisions after {common} are not the \
+             primary's; `--to-revision {common}` leaves them out"
+        )
+    })
 }
 
 /// Returns the error for a state that lies after the end of a range, or else before all ranges.

@@ -1,5 +1,6 @@
 //! The commands that choose the source.
 
+use crate::claims::Own;
 use crate::comparison::compare;
 use crate::copy::require_copyable;
 use crate::dialling::require_trusted;
@@ -29,7 +30,7 @@ pub(crate) async fn start(
     let is_unused = following.is_unused(&state.store, &state.cluster.auth);
     let source = match find(host, &state, request).await {
         // The flags are newer if the members were restarted with another source.
-        Err(error) if request.urls.is_empty() && !following.urls.is_empty() => {
+        Err(error @ Error::Source(..)) if request.urls.is_empty() && !following.urls.is_empty() => {
             Source::first_of(host, host.urls(), 0, &|it| it.require(0)).await.map_err(|_| error)?
         }
         found => found?,
@@ -158,7 +159,15 @@ async fn find<H: Host>(
     require_trusted(host, &request.urls)?;
     let lists = [&request.urls[..], &state.following().urls, host.urls()];
     let urls = lists.into_iter().find(|it| !it.is_empty()).unwrap_or_default();
-    Source::first_of(host, urls, 0, &|source| source.require(0)).await
+    let source = Source::first_of(host, urls, 0, &|source| source.require(0)).await?;
+    if Own::new(host, state).has_withdrawn(source.cluster, &source.ancestry) {
+        return Err(Error::Obstacle(format!(
+            "cluster {:x} has withdrawn its claim, and is an independent copy. To make this cluster \
+             primary again, run `raft-kv follow unfence`",
+            source.cluster
+        )));
+    }
+    Ok(source)
 }
 
 /// Returns the step that follows a source from this cluster's revision on.

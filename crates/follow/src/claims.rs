@@ -137,6 +137,12 @@ impl Own {
         self.ancestry.kinship(other) == Kinship::Apart
     }
 
+    /// Returns whether a cluster with this history is the successor, and no longer claims this place.
+    pub(crate) fn has_withdrawn(&self, cluster: u64, ancestry: &Ancestry) -> bool {
+        self.following.successor().is_some_and(|it| it.cluster == cluster)
+            && self.is_apart_from(ancestry)
+    }
+
     /// Returns the id with which this cluster fences its rivals.
     pub(crate) fn fence_id(&self) -> u64 {
         self.following.standing_attempt().unwrap_or(self.following.next_attempt()).max(1)

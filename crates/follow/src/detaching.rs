@@ -1,13 +1,18 @@
 //! The commands that make a cluster independent: `follow detach` and `follow withdraw`.
 
+use crate::claims::comes_after;
 use crate::error::Error;
-use crate::host::Host;
+use crate::host::{Connection, Host, Kind};
 use crate::source::Source;
 use crate::standbys;
 use crate::state::{State, commit};
+use proto::follow::StatusResponse;
 use wire::log::follow_change::Step;
 
-const WAY_BACK: &str = "`raft-kv follow restart` discards its data, and makes it a standby again.";
+const WAY_BACK: &str =
+    "Here, `raft-kv follow restart` discards the data, and makes this cluster a standby again.";
+const MAY_BE_FENCED: &str = "\nWarning: the source is below feature level 20, so it fences this copy \
+    while it watches these URLs. Upgrade it, or run `raft-kv follow stop` there.";
 
 /// Makes a standby accept writes, while its source stays primary.
 pub(crate) async fn detach(
@@ -18,16 +23,23 @@ pub(crate) async fn detach(
     let (cluster, source) = (host.cluster_id(), state.following().source);
     let (revision, is_stopped) = (state.store.revision().0, state.following().is_stopped);
     drop(state);
+    let connected = if is_stopped { None } else { Source::any(host, 0).await.ok() };
+    let warning = match &connected {
+        Some(source) if may_fence(source, cluster).await => MAY_BE_FENCED,
+        _ => "",
+    };
     if is_dry_run {
         return Ok(format!(
             "Cluster {cluster:x} would keep revision {revision}, accept writes, and copy no more from \
-             cluster {source:x}, which would stay primary without this standby. Nothing was changed."
+             cluster {source:x}, which would stay primary without this standby. Nothing was changed.{warning}"
         ));
     }
     commit(host, Step::Detach(true)).await?;
     let revision = host.state().following().detached_at();
-    let is_told = !is_stopped
-        && async { standbys::report(host, &Source::any(host, 0).await?).await }.await.is_ok();
+    let is_told = match &connected {
+        Some(source) => standbys::report(host, source).await.is_ok(),
+        None => false,
+    };
     let note = if is_told {
         ""
     } else {
@@ -36,8 +48,16 @@ pub(crate) async fn detach(
     };
     Ok(format!(
         "Detached at revision {revision}. This cluster accepts writes, and cluster {source:x} stays \
-         primary.{note}\n{WAY_BACK}"
+         primary.{note}\n{WAY_BACK}{warning}"
     ))
+}
+
+/// Returns whether the source has replaced this cluster once, and cannot recognize a detached copy.
+async fn may_fence(source: &Source<impl Connection>, own: u64) -> bool {
+    let has_replaced = |status: StatusResponse| comes_after(&status, |id| id == own);
+    source.kind == Kind::RaftKv
+        && source.ancestry.id() == 0
+        && source.follow_status().await.is_ok_and(has_replaced)
 }
 
 /// Gives up the claims of a promoted cluster.

@@ -81,8 +81,9 @@ pub struct Contact {
     pub source_client_urls: Vec<String>,
     /// Whether the source has users, and lists its members to a client that has not logged in.
     pub has_open_member_list: bool,
-    /// For each listed standby, the time since its last report to this member.
-    pub silence_of_standbys: BTreeMap<u64, Duration>,
+    /// For each listed standby, the time since its last report to this member, or else since the
+    /// member's start, and whether there was a report.
+    pub silence_of_standbys: BTreeMap<u64, (Duration, bool)>,
     /// After a promotion: the obstacles that the last looks at earlier primaries have found.
     pub of_rivals: Vec<String>,
     /// Whether this member has a leader.

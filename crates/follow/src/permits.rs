@@ -11,6 +11,8 @@ pub(crate) const DOES_NOT_FOLLOW: &str = "this cluster does not follow another";
 const IS_STOPPED: &str = "following is stopped; run `raft-kv follow start`";
 const IS_COPYING: &str = "the source is still being copied; see `raft-kv follow status`";
 const RELAYS: &str = "this cluster relays its clients; run `raft-kv follow relay off` first";
+const SOURCE_FOLLOWS: &str = "the cluster that this one has replaced is its standby; to switch back, \
+    run `raft-kv follow promote` there";
 const IS_DETACHED: &str = "this cluster is detached; `raft-kv follow restart` discards its data, and \
     makes it a standby again";
 
@@ -51,6 +53,9 @@ fn refusal(operation: Operation, facts: Facts<'_>) -> Option<&'static str> {
         (Start | Resume, Phase::Primary(_)) if facts.is_unused => None,
         (Start | Resume | Restart, Phase::Primary(_)) => Some(ACCEPTS_WRITES),
         (Start | Resume | Restart, Phase::Fenced(_)) => None,
+        (Withdraw, _) if following.standbys.iter().any(|it| it.cluster == following.source) => {
+            Some(SOURCE_FOLLOWS)
+        }
         (Withdraw, _) if following.promoted_at() > 0 && following.successor().is_none() => None,
         (Withdraw, _) => Some("this cluster claims no other's place"),
         (RelayOn | RelayOff, _) => Some(DOES_NOT_FOLLOW),

@@ -21,6 +21,8 @@ pub(crate) const STEP_WHEN_BROKEN: &str = "run `raft-kv follow restart`, which d
 pub const CANNOT_RELAY: &str = "relaying would let clients without a certificate use --follow-cert; set \
     --trusted-ca-file, and listen for clients with TLS only. Set --client-cert-auth only if the source has it";
 const LEADER_LACKS_SOURCE: &str = "the leader does not reach the source, so nothing is copied; give all members the same --follow";
+const AFTER_REHEARSAL: &str = "if that was a rehearsal, run `raft-kv follow withdraw` there, and \
+    `raft-kv follow unfence` here. Otherwise ";
 const FENCED_SOURCE: &str = "the source is fenced, so it gets no writes";
 
 /// Describes the state of following at this member.
@@ -45,7 +47,9 @@ pub fn status(host: &impl Host) -> StatusResponse {
         (status.source_revision, status.lag_milliseconds) =
             (contact.source_revision, contact.lag.as_millis() as u64);
     }
-    status.rivals = following.rivals.iter().map(described).collect();
+    // The standbys of an independent copy must not inherit claims.
+    let rivals = following.rivals.iter().filter(|_| following.detached_at() == 0);
+    status.rivals = rivals.map(described).collect();
     status.standbys = following.standbys.iter().map(|it| described_standby(it, &contact)).collect();
     let ancestry = &state.cluster.ancestry;
     (status.history, status.ancestry) = (ancestry.id(), ancestry.encode());
@@ -78,10 +82,12 @@ fn shown_state(following: &Following, needs_source: bool) -> pb::State {
 }
 
 fn described_standby(standby: &KnownStandby, contact: &Contact) -> pb::Standby {
-    let silence = contact.silence_of_standbys.get(&standby.cluster).copied().unwrap_or_default();
+    let (silence, has_reported) =
+        contact.silence_of_standbys.get(&standby.cluster).copied().unwrap_or_default();
     let mut described = pb::Standby::default();
     (described.cluster_id, described.client_urls) = (standby.cluster, standby.urls.clone());
-    described.silent_milliseconds = silence.as_millis() as u64;
+    (described.silent_milliseconds, described.has_reported) =
+        (silence.as_millis() as u64, has_reported);
     described
 }
 
@@ -170,7 +176,12 @@ fn next_step(state: &State, contact: &Contact, status: &StatusResponse) -> Strin
         }
         pb::State::Primary => "",
         pb::State::Promoting => "wait for the promotion",
-        pb::State::Fenced => next_step_when_fenced(following.successor(), status.revision, cause),
+        pb::State::Fenced => {
+            let step = next_step_when_fenced(following.successor(), status.revision, cause);
+            let may_be_rehearsal = following.successor().is_some_and(|it| !it.is_planned);
+            let first = if may_be_rehearsal && state.has_identity() { AFTER_REHEARSAL } else { "" };
+            return format!("{first}{step}");
+        }
         _ if following.is_stopped => {
             "run `raft-kv follow start`. If that finds a restored source, `raft-kv follow restart` \
              can discard this copy"

@@ -24,7 +24,7 @@ pub(crate) async fn stop(host: &impl Host, named: &[String]) -> Result<String, E
     let is_alone = following.counterpart() == 0 && following.rivals.is_empty()
         || following.is_primary() && following.detached_at() > 0;
     let mut lines = Vec::new();
-    if standbys.is_empty() && is_alone {
+    if is_alone && (named.is_empty() || following.standbys.is_empty()) {
         return Err(Error::obstacle(DOES_NOT_FOLLOW));
     } else if !following.is_primary() && !named.is_empty() {
         return Err(Error::obstacle("only a primary watches URLs; leave them out"));

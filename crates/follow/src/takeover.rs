@@ -36,12 +36,17 @@ pub(crate) async fn take_over(
         (state.can_switch_over(), takeover_skip(state.cluster.feature_level));
     drop(state);
     let (following, kept) = (&candidate.own.following, candidate.kept);
-    let generation = match candidate.check(request, can_switch_over).map_err(Error::obstacle)? {
-        Check::Absence => require_absence(host, &request.urls).await.map(|()| 0)?,
+    let (generation, is_withdrawn) = match candidate
+        .check(request, can_switch_over)
+        .map_err(Error::obstacle)?
+    {
+        Check::Absence => require_absence(host, &request.urls).await.map(|()| (0, false))?,
         Check::Silence => require_silence(host, &candidate, request.is_forced, progress).await?,
-        Check::None => 0,
+        Check::None => (0, false),
     };
+    let loss = |common: i64| describe_loss(common, skip, is_withdrawn);
     let claim = match following.counterpart() {
+        _ if is_withdrawn => String::new(),
         0 if request.urls.is_empty() => String::new(),
         0 => format!("\nThis fences any cluster at {}.", request.urls.join(",")),
         cluster => format!("\n{}", candidate.own.describe_claim(cluster)),
@@ -61,7 +66,7 @@ pub(crate) async fn take_over(
         let common = Some(following.detached_at()).filter(|it| *it > 0).unwrap_or(kept);
         return Ok(format!(
             "Promotion would keep revision {kept}{age}. {}{claim}{warnings}",
-            loss(common, skip)
+            loss(common)
         ));
     }
     if generation > following.generation() && can_switch_over {
@@ -69,13 +74,13 @@ pub(crate) async fn take_over(
     }
     if following.standby().is_none() {
         let common = take_back(host, following, &request.urls).await?;
-        return Ok(format!("Promoted with the data of revision {kept}. {}", loss(common, skip)));
+        return Ok(format!("Promoted with the data of revision {kept}. {}", loss(common)));
     }
     commit(host, Step::TakeOver(true)).await?;
     // The leader does the rest.
     let state = host.until(|state| state.following().stage() != Some(Stage::TakingOver)).await;
     let kept = state.following().promoted_at();
-    Ok(format!("Promoted with the data of revision {kept}. {}{warnings}", loss(kept, skip)))
+    Ok(format!("Promoted with the data of revision {kept}. {}{warnings}", loss(kept)))
 }
 
 /// Promotes a cluster that has its own data. Returns the last revision that its successor has too.
@@ -105,22 +110,24 @@ async fn require_absence(host: &impl Host, urls: &[String]) -> Result<(), Error>
     join_few(urls.iter().map(look)).await.into_iter().collect()
 }
 
-/// Fails unless the source may be taken for lost. Returns a generation that the promotion must exceed.
+/// Fails unless the source may be taken for lost. Returns a generation that the promotion must exceed,
+/// and whether the source is a successor that has withdrawn.
 async fn require_silence(
     host: &impl Host,
     candidate: &Candidate,
     is_forced: bool,
     progress: Progress<'_>,
-) -> Result<i64, Error> {
+) -> Result<(i64, bool), Error> {
     let (urls, cluster) = (&candidate.own.source_urls, candidate.own.following.counterpart());
     let found = presence_at_any(host, candidate, (urls, cluster)).await;
+    let is_withdrawn = found == Presence::Withdrawn;
     let permit = candidate
         .decide(found, is_forced, host.contact().source_revision)
         .map_err(Error::Obstacle)?;
     if permit.needs_peers {
         require_silence_at_peers(host, progress).await?;
     }
-    Ok(permit.generation)
+    Ok((permit.generation, is_withdrawn))
 }
 
 /// Returns the presence of a cluster. For the source, that includes the primary that it may follow.
@@ -193,10 +200,15 @@ async fn require_silence_at_peers(host: &impl Host, progress: Progress<'_>) -> R
     Ok(())
 }
 
-fn loss(kept: i64, skip: i64) -> String {
+fn describe_loss(kept: i64, skip: i64, is_withdrawn: bool) -> String {
+    let jump = format!(
+        "The revision rises by {skip} or more and the history is compacted, so watchers list again."
+    );
+    if is_withdrawn {
+        return format!("The successor has withdrawn, and keeps its own writes. {jump}");
+    }
     format!(
         "All writes that the source accepted after revision {kept} are lost, and so are its last changes \
-         of leases and users. The revision rises by {skip} or more and the history is compacted, so \
-         watchers list again. The source is not fenced until this cluster reaches it: keep it stopped."
+         of leases and users. {jump} The source is not fenced until this cluster reaches it: keep it stopped."
     )
 }

@@ -184,7 +184,15 @@ impl FileDisk {
                 self.path().display()
             )))
         };
-        let (named, open) = (self.path().metadata()?, self.directory.handle.metadata()?);
+        let named = self.path().metadata().map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => {
+                let text =
+                    format!("{} was moved or removed while it was in use", self.path().display());
+                io::Error::new(error.kind(), text)
+            }
+            _ => error,
+        })?;
+        let open = self.directory.handle.metadata()?;
         if (named.dev(), named.ino()) != (open.dev(), open.ino()) {
             return gone("replaced");
         }

@@ -144,11 +144,12 @@ fn following(survey: &Survey) -> Option<String> {
                 () => "a primary",
             };
             let standbys = survey.standbys().into_iter().map(|it| {
-                format!(
-                    "; the standby {:x} last reported {} s ago",
-                    it.cluster_id,
-                    it.silent_milliseconds / 1000
-                )
+                let (id, seconds) = (it.cluster_id, it.silent_milliseconds / 1000);
+                if it.has_reported {
+                    format!("; the standby {id:x} last reported {seconds} s ago")
+                } else {
+                    format!("; the standby {id:x} has not reported for at least {seconds} s")
+                }
             });
             format!("no; this cluster is {role}{}", standbys.collect::<String>())
         }

@@ -46,7 +46,8 @@ fn broken_link_missing_part_and_fence_are_problems() {
 fn list_standby(survey: &mut Survey, silences: &[u64]) {
     for (member, silence) in survey.members.iter_mut().zip(silences) {
         let mut standby = proto::follow::Standby::default();
-        (standby.cluster_id, standby.silent_milliseconds) = (0xb0, *silence);
+        (standby.cluster_id, standby.silent_milliseconds, standby.has_reported) =
+            (0xb0, *silence, true);
         standby.client_urls.push("http://b1".to_owned());
         member.part.following.get_or_insert_default().standbys.push(standby);
     }

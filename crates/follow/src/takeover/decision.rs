@@ -25,8 +25,10 @@ pub(super) enum Check {
 pub(super) enum Presence {
     Silent,
     Refuses(String),
-    /// The source follows this cluster or a lost one, has stepped down for this one, or has withdrawn.
+    /// The source follows this cluster or a lost one, or has stepped down for this one.
     Yields,
+    /// The successor has withdrawn its claim.
+    Withdrawn,
     /// The source follows the cluster at these URLs, which responds.
     Follows(String),
     /// The source or its primary is fenced, and knows this generation or raised revision.
@@ -82,12 +84,11 @@ impl Candidate {
 
     /// Returns the presence of a Raft-KV that is no standby, and has confirmed this revision.
     pub(super) fn presence(&self, status: &StatusResponse, revision: i64) -> Presence {
-        let has_withdrawn = self.own.following.successor().is_some()
-            && self.own.is_apart_from(&ancestry_of(status));
         match () {
-            () if has_withdrawn || status.successor_cluster_id == self.own.cluster => {
-                Presence::Yields
+            () if self.own.has_withdrawn(status.cluster_id, &ancestry_of(status)) => {
+                Presence::Withdrawn
             }
+            () if status.successor_cluster_id == self.own.cluster => Presence::Yields,
             () if is_open(status) => Presence::Serves(revision),
             () => Presence::Fenced(status.generation.max(self.raised(revision))),
         }
@@ -110,7 +111,7 @@ impl Candidate {
                  the source a standby. For a rehearsal or an independent copy, run `raft-kv follow detach`"
                     .to_owned(),
             ),
-            Presence::Yields => exceeds(0),
+            Presence::Yields | Presence::Withdrawn => exceeds(0),
             // No generation would fence that primary, because the two do not know each other.
             Presence::Follows(urls) => Err(format!(
                 "the source responds, and follows another primary; run `raft-kv follow start {urls}`"

@@ -104,6 +104,9 @@ pub struct Standby {
     /// started. A standby reports to one member of its source.
     #[prost(uint64, tag = "3")]
     pub silent_milliseconds: u64,
+    /// Whether it has reported to the responding member since that has started.
+    #[prost(bool, tag = "4")]
+    pub has_reported: bool,
 }
 #[non_exhaustive]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

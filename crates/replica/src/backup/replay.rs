@@ -149,6 +149,11 @@ impl Replay {
         self.state.cluster().following.partial().map(|partial| partial.whole_revision)
     }
 
+    /// Returns the last revision that a detached copy has from its source; 0 for any other cluster.
+    pub fn detached_at(&self) -> i64 {
+        self.state.cluster().following.detached_at()
+    }
+
     /// Returns what a restore carries over. It shares the memory of the store.
     pub fn dataset(&self) -> Dataset {
         let auth = Auth::clone(&self.state.cluster().auth);

@@ -105,7 +105,7 @@ fn later_start(
     warnings: &mut Vec<String>,
 ) -> Result<Action, StartError> {
     let (flags, path) = (&config.bootstrap, config.data_dir.clone());
-    let forces = flags.forces_new_cluster && may_force(config, log.forced_since);
+    let forces = flags.forces_new_cluster && may_force(config, log.forced_since, &log.members);
     if flags.forces_new_cluster && !forces {
         warnings.push(
             "ignoring --force-new-cluster, which was applied at an earlier start or precedes a restore: remove the flag. \
@@ -135,14 +135,23 @@ fn later_start(
 
 /// Returns whether `--force-new-cluster` acts. A flag that stays in a service file must not split the
 /// cluster once that has grown again, or was restored.
-fn may_force(config: &Config, forced_since: Option<ForcedSince>) -> bool {
+fn may_force(config: &Config, forced_since: Option<ForcedSince>, members: &StoredMembers) -> bool {
     let flags = &config.bootstrap;
     match forced_since {
         Some(ForcedSince::EarlierStart) => flags.repeats_forcing,
-        // A drill serves one restored member alone, and names no other.
+        // A drill serves one restored member alone, at another address than production's.
         Some(ForcedSince::Restore) => {
-            let is_alone = flags.join.is_none() && matches!(flags.source, Ok(Source::Flags(_)));
-            flags.repeats_forcing || is_alone && flags.listed.len() <= 1
+            let is_alone = flags.join.is_none()
+                && matches!(flags.source, Ok(Source::Flags(_)))
+                && flags.listed.len() <= 1;
+            let is_elsewhere = |cluster: &Cluster| {
+                let own = cluster.known.get(cluster.own.into());
+                own.is_some_and(|own| {
+                    !peer_urls(own).iter().any(|it| flags.advertised.contains(it))
+                })
+            };
+            flags.repeats_forcing
+                || is_alone && matches!(members, StoredMembers::Intact(it) if is_elsewhere(it))
         }
         None => true,
     }

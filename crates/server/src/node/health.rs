@@ -29,7 +29,8 @@ pub fn describe(ailment: Ailment) -> Description {
         Ailment::DiskStalled => (
             "disk_stalled",
             "its disk completes no writes",
-            "Check the disk and the file system; a restart does not help",
+            "If its log says that the data directory is gone, follow that advice. Otherwise check the \
+             disk and the file system; a restart does not help",
         ),
         Ailment::NoLeader => (
             "no_leader",

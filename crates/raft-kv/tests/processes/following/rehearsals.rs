@@ -3,6 +3,7 @@
 use raft_kv_client::Get;
 
 use super::{FAIL_OVER, pair, pair_with, restore};
+use crate::support::archive::{Archive, until_archived};
 use crate::support::block_on;
 use crate::support::command::{assert_prints, stdout};
 use crate::support::http1::Http;
@@ -45,6 +46,7 @@ fn detached_copy_accepts_writes_beside_its_source_until_one_command_attaches_it(
         let (production, copy) = drilled_pair().await;
         until("it is listed", async || production.succeeds("status").await.contains("the standby"))
             .await;
+        assert_prints(&production.run("follow withdraw --yes").await, false, &["is its standby"]);
         assert_prints(&copy.run(FAIL_OVER).await, false, &["follow detach"]);
         assert_prints(&copy.run("follow detach --yes").await, false, &["follow relay off"]);
         copy.succeeds("follow relay off").await;
@@ -88,6 +90,47 @@ fn detached_copy_takes_the_place_of_a_lost_source_only_by_a_promotion() {
 }
 
 #[test]
+fn promoted_detached_copy_fences_the_primary_that_its_source_had_replaced() {
+    block_on(async {
+        let (mut first, mut second) = pair(1, 1).await;
+        first.kill();
+        second.succeeds(FAIL_OVER).await;
+        let copy = second.start_follower(1, &[]).await;
+        until("the claim is copied", async || copy.status().await["watched_urls"][0].is_string())
+            .await;
+        copy.succeeds("follow detach --yes").await;
+        second.kill();
+        copy.succeeds(FAIL_OVER).await;
+        first.start();
+        first.until_state("fenced").await;
+    });
+}
+
+#[test]
+fn restore_from_the_archive_of_a_detached_copy_warns_of_its_test_data() {
+    block_on(async {
+        let folder = tempfile::tempdir().unwrap();
+        let archive = Archive::in_directory(folder.path());
+        let (_production, copy) =
+            pair_with(1, 1, &[&format!("--backup-url={}", archive.url)]).await;
+        copy.succeeds("follow verify").await;
+        copy.succeeds("follow detach --yes").await;
+        let revision = put(&copy.bob(), "key-a", "test").await;
+        until_archived(&copy.cluster, revision, &copy.root_flags()).await;
+        let advice = format!("--to-revision {}", revision - 1);
+        let of_test = format!("--to-revision {revision}");
+        for (n, (state, warns)) in
+            [("", true), (&of_test, true), (&advice, false)].iter().enumerate()
+        {
+            let directory = copy.path(&format!("restored-{n}"));
+            let output = archive.command(&format!("restore --data-dir {directory} {state}")).await;
+            let text = String::from_utf8_lossy(&output.stderr);
+            assert!(output.status.success() && text.contains(&advice) == *warns, "{text}");
+        }
+    });
+}
+
+#[test]
 fn production_yields_to_a_rehearsed_failover_only_while_its_claim_stands() {
     block_on(async {
         let (mut production, second) = drilled_pair().await;
@@ -118,7 +161,11 @@ fn stop_withdraws_nothing_and_a_withdrawal_never_unfences() {
         first.until_state("fenced").await;
         second.succeeds("follow withdraw --yes").await;
         assert_prints(&first.run("put key-a 2").await, false, &["fenced"]);
-        first.succeeds("follow unfence --yes").await;
+        assert!(first.status().await["next_step"].as_str().unwrap().contains("follow unfence"));
+        for command in ["follow restart --yes", "follow start"] {
+            assert_prints(&first.run(command).await, false, &["has withdrawn", "follow unfence"]);
+        }
+        assert!(!first.succeeds("follow unfence --yes").await.contains("are lost"));
         assert_both_serve(&first, &second).await;
     });
 }
@@ -166,7 +213,12 @@ fn primary_lists_its_standby_after_a_restart_until_an_operator_forgets_it() {
         standby.kill();
         primary.kill();
         primary.start();
-        assert!(primary.succeeds("status").await.contains("last reported"));
+        assert!(primary.succeeds("status").await.contains("has not reported for"));
+        assert_prints(
+            &primary.run("follow stop https://other:1").await,
+            false,
+            &["does not watch"],
+        );
         assert!(primary.succeeds(&format!("follow stop {url}")).await.contains("no longer lists"));
         assert!(!primary.succeeds("status").await.contains("the standby"));
     });

@@ -66,7 +66,7 @@ pub struct Following {
     pub source_position: Option<SourcePosition>,
     /// Whether the cluster was fenced since it last began to follow.
     pub was_fenced: bool,
-    /// The clusters that it watches while it is primary, beside its source.
+    /// The clusters that it watches while it is a promoted primary, beside its source.
     pub rivals: Vec<Rival>,
     /// The clusters that have followed it since it became primary.
     pub standbys: Vec<KnownStandby>,

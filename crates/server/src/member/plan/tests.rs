@@ -153,18 +153,22 @@ fn changed_flags_of_a_founder_get_a_warning() {
 }
 
 #[test]
-fn forgotten_force_flag_acts_only_on_request_or_for_a_restored_member_that_names_no_other() {
+fn forgotten_force_flag_acts_only_on_request_or_for_a_restored_member_alone_at_a_new_address() {
     const REPEAT: &str = "--repeat-force-new-cluster";
+    const MOVED: &str = "--initial-advertise-peer-urls=http://127.0.0.1:5";
+    let members = StoredMembers::Intact(config(&[TWO]).bootstrap.founded().unwrap().clone());
     for (flags, after_start, after_restore) in [
-        (&[][..], false, true),
-        (&["--initial-cluster=a=http://127.0.0.1:1"], false, true),
-        (&[TWO], false, false),
-        (&["--join=127.0.0.1:2"], false, false),
-        (&["--discovery-srv=example.test"], false, false),
+        (&[][..], false, false),
+        (&["--initial-cluster=a=http://127.0.0.1:1"], false, false),
+        (&[MOVED], false, true),
+        (&[MOVED, "--initial-cluster=a=http://127.0.0.1:5"], false, true),
+        (&[MOVED, "--initial-cluster=a=http://127.0.0.1:5,b=http://127.0.0.1:2"], false, false),
+        (&[MOVED, "--join=127.0.0.1:2"], false, false),
+        (&[MOVED, "--discovery-srv=example.test"], false, false),
         (&[TWO, REPEAT], true, true),
     ] {
         let since = [None, Some(ForcedSince::EarlierStart), Some(ForcedSince::Restore)];
-        let acts = since.map(|it| may_force(&config(flags), it));
+        let acts = since.map(|it| may_force(&config(flags), it, &members));
         assert_eq!(acts, [true, after_start, after_restore], "{flags:?}");
     }
 }

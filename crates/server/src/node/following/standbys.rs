@@ -26,10 +26,11 @@ impl StandbyReports {
         last.insert(cluster, Instant::now());
     }
 
-    /// Returns the time since each standby's last report, or else since this member has started.
-    pub fn silence(&self, listed: &[KnownStandby]) -> BTreeMap<u64, Duration> {
+    /// Returns the time since each standby's last report, or else since this member has started, and
+    /// whether there was a report.
+    pub fn silence(&self, listed: &[KnownStandby]) -> BTreeMap<u64, (Duration, bool)> {
         let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        let since = |id: u64| last.get(&id).unwrap_or(&self.started).elapsed();
-        listed.iter().map(|it| (it.cluster, since(it.cluster))).collect()
+        let of = |last: Option<&Instant>| (last.unwrap_or(&self.started).elapsed(), last.is_some());
+        listed.iter().map(|it| (it.cluster, of(last.get(&it.cluster)))).collect()
     }
 }

@@ -159,8 +159,9 @@ fn check_place<D: Disk>(writer: &DiskWriter<D>, was_in_place: bool) -> bool {
     if let (Err(error), true) = (&checked, was_in_place) {
         tracing::error!(
             %error,
-            "the data directory is gone, so this member writes nothing more; restart it, but if \
-             it has the only copy of the data, run `raft-kv snapshot save` first"
+            "the data directory is gone, so this member writes nothing more; move the directory \
+             back, or restart the member. If it has the only copy of the data, run `raft-kv snapshot \
+             save` first"
         );
     }
     checked.is_ok()

@@ -21,6 +21,10 @@ fn pair_with_c965d5f4_switches_over_and_fails_over_in_both_directions() {
             standby.succeeds("follow promote --yes").await;
             primary.until_state("following").await;
             put(&standby.bob(), "key-a", "switched").await;
+            if std::ptr::eq(primary, &new) {
+                new.succeeds("follow relay off").await;
+                assert!(new.succeeds("follow detach --dry-run").await.contains("fences this copy"));
+            }
         }
         for _ in 0..2 {
             // The names stand for the roles from here on.

@@ -51,10 +51,9 @@ impl Following {
                 matches!(step, Step::Promote(_) | Step::TakeOver(_) | Step::TakeBack(_)),
                 "only a promotion makes a claim"
             ),
-            Tenure::Detached { .. } => assert!(
-                self.rivals.is_empty() && self.generation() <= before.generation,
-                "a detached cluster claims nothing"
-            ),
+            Tenure::Detached { .. } => {
+                assert!(self.generation() <= before.generation, "a detachment outranks no cluster");
+            }
         }
     }
 }

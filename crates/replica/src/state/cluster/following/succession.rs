@@ -185,14 +185,18 @@ impl Following {
             return false;
         };
         let own = parts.store.revision().0;
-        let revision = match (successor, tenure) {
-            (Some(successor), _) => successor.common_revision.min(own).max(1),
+        let common = successor.map_or(own, |it| it.common_revision.min(own).max(1));
+        let revision = match tenure {
             // An operator has promoted the copy in place of its former source.
-            (None, Tenure::Detached { revision }) if *fences == [0] => {
+            Tenure::Detached { revision } if successor.is_none() && *fences == [0] => {
                 parts.ancestry.rejoin();
                 revision
             }
-            (None, _) => own,
+            Tenure::Detached { .. } => {
+                self.rivals.clear();
+                common
+            }
+            Tenure::Founded | Tenure::Promoted { .. } => common,
         };
         let last = own.max(self.highest_known_generation());
         parts.store.compact_up_to(last.saturating_add(takeover_skip(FeatureLevel::SWITCHOVER)));
@@ -213,7 +217,8 @@ impl Following {
         true
     }
 
-    /// Makes the cluster independent of its source, from which it has this revision. Fences stay.
+    /// Makes the cluster independent of its source, from which it has this revision. Fences stay, and
+    /// so do the rivals, which a later promotion in place of the source must watch.
     pub(super) fn leave(&mut self, revision: i64, parts: &mut Parts<'_>) -> bool {
         if parts.level < FeatureLevel::HISTORIES {
             return false;
@@ -223,7 +228,6 @@ impl Following {
         if let Phase::Fenced(fenced) = before {
             self.phase = Phase::Fenced(Fenced { tenure, ..fenced });
         }
-        self.rivals.clear();
         parts.ancestry.fork(parts.store.revision().0, true);
         true
     }

@@ -94,6 +94,7 @@ fn detached_copy_that_is_promoted_claims_its_former_source() {
         assert!(copy.apply(Step::Detach(true)) && copy.apply(Step::Fence(fence)));
         assert!(copy.apply(Step::TakeBack(copy.following.session)));
         assert_eq!(copy.kinship_with_source(), kinship, "fence {fence}");
+        assert_eq!(copy.following.rivals.len(), usize::from(kinship == Kinship::Related));
     }
 }
 
