@@ -112,7 +112,7 @@ fn tokens_work_at_a_relay_and_at_current_and_old_etcd() {
 
 #[test]
 #[ignore = "needs Go, and the output of tests/old-etcd/install in RAFT_KV_OLD_ETCD"]
-fn relay_and_promotion_warn_only_of_an_etcd_that_lists_its_members_without_a_login() {
+fn relay_and_promotion_warn_only_of_an_old_etcd_that_lists_its_members_without_a_login() {
     let warned = std::cell::RefCell::new(Vec::new());
     with_each_release(async |program| {
         let etcd = Site::source(Kind::Etcd, 1, program).await;
