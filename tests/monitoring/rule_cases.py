@@ -87,6 +87,7 @@ PEER = 'etcd_network_active_peers{Remote="b"}'
 ALARM = 'etcd_debugging_server_alarms{server_id="a",alarm_type="NOSPACE"}'
 EXPIRY = 'raftkv_certificate_expiry_timestamp_seconds{flag="cert-file"}'
 LIFETIME = 'raftkv_certificate_lifetime_seconds{flag="cert-file"}'
+CLIENT_EXPIRY = "raftkv_client_certificate_expiry_timestamp_seconds"
 ELECTIONS = "etcd_server_leader_changes_seen_total"
 INSTALLS = "raftkv_checkpoints_installed_total"
 
@@ -156,6 +157,7 @@ CASES: dict[str, tuple[int, list[Series], list[Series]]] = {
         ],
         [pair(EXPIRY, LIFETIME, 15 * DAY, 365 * DAY), pair(EXPIRY, LIFETIME, DAY // 3, DAY)],
     ),
+    "ClientCertificateExpiring": (11, [{CLIENT_EXPIRY: 13 * DAY}], [{CLIENT_EXPIRY: 15 * DAY}]),
     "AuditRecordsDropped": (30, [{DROPPED: "0x24 1x5"}], [{DROPPED: 0}, {DROPPED: "0x4 1x25"}]),
     "CorruptionFound": (
         90,

@@ -95,7 +95,7 @@ EOF
     # A forbidden system call ends the member here, so that none goes unnoticed.
     on "$1" 'install -D --mode=644 /dev/stdin /etc/systemd/system/raft-kv.service.d/test.conf' <<EOF
 [Service]
-ReadWritePaths=/srv/archive
+ProtectSystem=full
 SystemCallErrorNumber=kill
 EOF
     on "$1" 'chown raft-kv /srv/archive && systemctl daemon-reload'

@@ -1,26 +1,40 @@
 # Machines m1, m2 and m3: containers that share a loopback, where mN has the address 127.0.1.N.
 
 machines=(m1 m2 m3)
-declare -A init
+declare -A init nspawn
 
 # boot MACHINE [NSPAWN_OPTION]...: boots a copy-on-write view of the system, and waits for its systemd.
 boot() {
-    local root="$folder/$1" cgroup
+    local root="$folder/$1"
     mkdir "$root" "$root.changes" "$root.work"
     mount -t overlay overlay -o "lowerdir=$system,upperdir=$root.changes,workdir=$root.work" "$root"
     rm -f "$root/etc/machine-id" "$root/etc/resolv.conf"
     printf '127.0.0.1 localhost\n127.0.1.1 m1\n127.0.1.2 m2\n127.0.1.3 m3\n' >"$root/etc/hosts"
     systemd-machine-id-setup --root="$root" 2>/dev/null
+    power_on "$@"
+}
+
+# power_on MACHINE [NSPAWN_OPTION]...
+power_on() {
+    local root="$folder/$1" cgroup name="$1.$SECONDS"
     (
         for cgroup in "${cgroups[@]}"; do
-            mkdir "$cgroup/$1"
-            echo "$BASHPID" >"$cgroup/$1/cgroup.procs"
+            mkdir "$cgroup/$name"
+            echo "$BASHPID" >"$cgroup/$name/cgroup.procs"
         done
         exec systemd-nspawn --quiet --boot --directory="$root" --register=no --keep-unit \
             --resolv-conf=off --link-journal=no --console=read-only \
             --bind-ro="$packages:/packages" --bind="$folder/archive:/srv/archive" "${@:2}"
     ) </dev/null >"$root.console" 2>&1 &
+    nspawn[$1]=$!
     wait_until has_booted "$1" $!
+}
+
+# power_off MACHINE: ends all its processes at once.
+power_off() {
+    kill -KILL "${init[$1]}"
+    wait "${nspawn[$1]}" || true
+    unset "init[$1]"
 }
 
 # has_booted MACHINE NSPAWN_PID

@@ -133,7 +133,9 @@ impl Archive {
     /// When listing or writing fails. An operator may have forbidden removals.
     pub async fn check_access(&self) -> io::Result<()> {
         self.histories().await?;
-        let (store, path) = (self.store(), Path::from("write-check"));
+        // A new name, because some buckets replace no object.
+        let time = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
+        let (store, path) = (self.store(), Path::from(format!("write-check-{time}")));
         request(TIMEOUT, store.put(&path, Bytes::new().into())).await?;
         let _ = request(TIMEOUT, store.delete(&path)).await;
         Ok(())

@@ -29,7 +29,7 @@ mod verify;
 pub use catalog::{Bound, Catalog, Cause, Gap, Range};
 pub use history::{Archive, History, Progress, cluster_of};
 pub use keys::{KeyId, Keys};
-pub use location::{Location, is_panic_contained};
+pub use location::{Location, is_bucket_variable, is_panic_contained};
 pub use restore::{Loaded, Point, Query, is_in_first_copy};
 pub use upload::member::{Member, Schedule};
 pub use upload::run_backup;

@@ -121,6 +121,15 @@ fn failure(why: String) -> object_store::Error {
     object_store::Error::Generic { store: "S3", source: why.into() }
 }
 
+/// Returns whether a variable is a setting of the S3 client. Without that feature, any is.
+pub fn is_bucket_variable(name: &str) -> bool {
+    #[cfg(feature = "s3")]
+    if name.to_ascii_lowercase().parse::<object_store::aws::AmazonS3ConfigKey>().is_err() {
+        return false;
+    }
+    name.starts_with("AWS_")
+}
+
 #[cfg(feature = "s3")]
 fn check_s3(url: &Url) -> Result<(), String> {
     if url.port().is_some() {

@@ -89,9 +89,10 @@ impl GapName {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ForkName(pub(crate) Index);
 
-/// The object with which a member checks that it may write.
+/// The object with which a member checks that it may write, and the Unix time of that check in
+/// milliseconds. Each has a new name, because some buckets replace no object.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ProbeName(pub(crate) NodeId);
+pub(crate) struct ProbeName(pub(crate) NodeId, pub(crate) u64);
 
 impl SegmentName {
     /// Returns the latest second in the name; 0 if it has none.
@@ -179,11 +180,11 @@ impl Name for ProbeName {
     const FOLDER: &str = "probe";
 
     fn numbers(&self) -> Vec<u64> {
-        vec![self.0.0]
+        vec![self.0.0, self.1]
     }
 
     fn of_numbers(numbers: &[u64]) -> Option<ProbeName> {
-        let &[member] = numbers else { return None };
-        Some(ProbeName(NodeId(member)))
+        let &[member, time] = numbers else { return None };
+        Some(ProbeName(NodeId(member), time))
     }
 }

@@ -26,6 +26,8 @@ pub(crate) const INSECURE_DISCOVERY: &str = "ETCDCTL_INSECURE_DISCOVERY";
 pub const BACKUP_URL: &str = "RAFTKV_BACKUP_URL";
 /// The key file of that archive.
 pub const BACKUP_KEY_FILE: &str = "RAFTKV_BACKUP_KEY_FILE";
+/// A file of `raft-kv setup` that describes the revocations which all members must have.
+pub const REVOKED_FILE: &str = "RAFTKV_REVOKED_FILE";
 
 /// Variables and values that ask for what this client does anyway.
 const DEFAULT_BEHAVIOR: [(&str, &str); 2] = [("ETCDCTL_API", "3"), ("ETCDCTL_DEBUG", "false")];
@@ -66,7 +68,7 @@ impl Environment {
             ENDPOINTS.contains(&name)
                 || [DIAL_TIMEOUT, COMMAND_TIMEOUT, WRITE_OUT, HEX].contains(&name)
                 || [CACERT, CERT, KEY, INSECURE_TRANSPORT, SKIP_TLS_VERIFY].contains(&name)
-                || [USER, PASSWORD, JWT, BACKUP_URL, BACKUP_KEY_FILE].contains(&name)
+                || [USER, PASSWORD, JWT, BACKUP_URL, BACKUP_KEY_FILE, REVOKED_FILE].contains(&name)
                 || [DISCOVERY_SRV, DISCOVERY_SRV_NAME, INSECURE_DISCOVERY].contains(&name)
         };
         let is_default = |name: &str, value: &str| DEFAULT_BEHAVIOR.contains(&(name, value));

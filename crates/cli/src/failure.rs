@@ -84,7 +84,10 @@ impl Failure {
         let message = self.message.to_lowercase();
         let has_hint = self.hints.iter().any(|hint| hint.contains("TLS"));
         if !has_hint && SYMPTOMS.iter().any(|symptom| message.contains(symptom)) {
-            self.hints.push("If the server uses TLS, use https:// endpoints or set --cacert.");
+            self.hints.push(
+                "If the server uses TLS, use https:// endpoints or set --cacert. With `raft-kv setup`, \
+                 first source a client.env; a member's is in /etc/raft-kv/member.",
+            );
         }
         self
     }

@@ -1,7 +1,9 @@
 //! The command `status`: the state of the whole cluster, and its problems with their remedies.
 
+mod endpoints;
 mod output;
 mod own_certificate;
+mod revocations;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -20,8 +22,11 @@ use crate::observers::Shared;
 pub fn status(global: &Global) -> ExitCode {
     let shown = crate::in_session_sharing(Some(Shared::Members), global, async |session| {
         let is_json = is_json(session.format)?;
-        let survey = survey::take(session).await?;
+        let (survey, dead) = tokio::join!(survey::take(session), endpoints::dead(session));
+        let survey = survey?;
         let mut findings = Findings::of(&survey);
+        endpoints::check(&dead, &survey, &mut findings);
+        revocations::check(&survey, &mut findings);
         own_certificate::check(&global.security, &mut findings);
         session.print(if is_json {
             output::as_json(&survey, &findings)

@@ -3,8 +3,10 @@
 //! A member applies these rules for the console. `raft-kv status` applies them itself, because it
 //! first adds the state of members that run an older release.
 
+mod kind;
 mod rules;
 mod survey;
 
+pub use kind::Kind;
 pub use rules::Findings;
 pub use survey::{Member, Survey, backup_of};

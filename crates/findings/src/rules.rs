@@ -7,6 +7,7 @@ use proto::backup::State as Backup;
 use proto::follow::State as Following;
 use proto::status::Problem;
 
+use crate::kind::Kind;
 use crate::survey::{Member, Survey, backup_of};
 
 /// The share of a quota from which the members' logs warn too.
@@ -47,8 +48,8 @@ impl Findings {
     }
 
     /// Adds a problem, or the member to an equal one.
-    pub fn add(&mut self, kind: &str, member: Option<&Member>, cause: &str, remedy: &str) {
-        let name = member.map(|it| it.peer.name.clone());
+    pub fn add(&mut self, kind: Kind<'_>, member: Option<&Member>, cause: &str, remedy: &str) {
+        let (kind, name) = (kind.name(), member.map(|it| it.peer.name.clone()));
         if let Some(equal) =
             self.problems.iter_mut().find(|it| it.kind == kind && it.cause == cause)
         {
@@ -66,15 +67,15 @@ impl Findings {
         if survey.health.tolerated_failures < 0 || survey.health.leader == 0 {
             let remedy = "Ask the other members too, which may still form a quorum. Start or \
                           reconnect a majority; if it is lost for good, see `raft-kv recover --help`";
-            self.add("no_quorum", None, &format!("{own} sees no working quorum"), remedy);
+            self.add(Kind::NoQuorum, None, &format!("{own} sees no working quorum"), remedy);
         } else if survey.has_failed_test {
             let cause = format!("{own} could not commit a test entry in time");
-            self.add("no_commit", None, &cause, "Check the members' disks, links and load");
+            self.add(Kind::NoCommit, None, &cause, "Check the members' disks, links and load");
         }
         for alarm in &survey.overview.alarms {
             let cause =
                 format!("{} has the alarm {}", survey.name_of(alarm.member_id), alarm.r#type);
-            self.add("alarm", None, &cause, &alarm.advice);
+            self.add(Kind::Alarm, None, &cause, &alarm.advice);
         }
     }
 
@@ -84,10 +85,15 @@ impl Findings {
             survey.health.members.iter().find(|it| it.id == id).cloned().unwrap_or_default();
         let faults = Vec::from_iter(survey.faults.iter().filter(|it| it.member_id == id));
         for fault in faults.iter().filter(|it| !OF_SETTINGS.contains(&it.name.as_str())) {
-            self.add(&fault.name, at, &fault.cause, &fault.remedy);
+            self.add(Kind::OfMember(&fault.name), at, &fault.cause, &fault.remedy);
         }
         if !verdict.ailment.is_empty() && faults.iter().all(|it| it.name != verdict.ailment) {
-            self.add(&verdict.ailment, at, &verdict.cause, "Check that it runs, and read its log");
+            self.add(
+                Kind::OfMember(&verdict.ailment),
+                at,
+                &verdict.cause,
+                "Check that it runs, and read its log",
+            );
         }
         for other in verdict.cut_off_from.iter().filter(|other| **other > id) {
             let cause = format!(
@@ -95,7 +101,7 @@ impl Findings {
                 member.peer.name,
                 survey.name_of(*other)
             );
-            self.add("cut_off", None, &cause, "Check the network between their peer URLs");
+            self.add(Kind::CutOff, None, &cause, "Check the network between their peer URLs");
         }
         if member.part.overview.is_none() && verdict.ailment.is_empty() {
             let remedy = if member.part.is_older {
@@ -104,7 +110,7 @@ impl Findings {
                 "Retry; if that fails too, check that the other members can connect to its peer URL"
             };
             let cause = format!("it could not be checked: {}", member.part.error);
-            self.add("unchecked", at, &cause, remedy);
+            self.add(Kind::Unchecked, at, &cause, remedy);
         }
     }
 
@@ -116,7 +122,7 @@ impl Findings {
                  disk, lost values, settings{following}"
             );
             let remedy = "Upgrade it; until then, watch its log and its disk";
-            self.add("unchecked", Some(member), &cause, remedy);
+            self.add(Kind::Unchecked, Some(member), &cause, remedy);
         }
     }
 
@@ -143,17 +149,17 @@ impl Findings {
             if percent >= QUOTA_WARNING_PERCENT {
                 let cause = format!("the store uses {percent} % of the {name} quota");
                 let remedy = format!("Delete keys (see `raft-kv du`) and compact, or {enlarge}");
-                self.add("quota", Some(member), &cause, &remedy);
+                self.add(Kind::Quota, Some(member), &cause, &remedy);
             }
         }
         if space.is_crowded {
             let cause = "a team is refused, because its history or leases nearly fill the store";
             let remedy = "Compact, or revoke leases; the member's log names the prefix or user";
-            self.add("team_refused", Some(member), cause, remedy);
+            self.add(Kind::TeamRefused, Some(member), cause, remedy);
         }
         if space.is_disk_low {
             let remedy = "Add space, but delete no file in the data directory";
-            self.add("disk_low", Some(member), "its disk is nearly full", remedy);
+            self.add(Kind::DiskLow, Some(member), "its disk is nearly full", remedy);
         }
     }
 
@@ -164,7 +170,7 @@ impl Findings {
         match backup.state() {
             Backup::Off if survey.has_backup() => {
                 let cause = "nothing is backed up while it leads";
-                self.add("backup_off", at, cause, "Give it the others' --backup-url");
+                self.add(Kind::BackupOff, at, cause, "Give it the others' --backup-url");
             }
             Backup::Failing => {
                 let what =
@@ -174,15 +180,20 @@ impl Findings {
                 } else {
                     backup.error.as_str()
                 };
-                self.add("backup_failing", at, &format!("{what}: {why}"), REMEDY);
+                self.add(Kind::BackupFailing, at, &format!("{what}: {why}"), REMEDY);
             }
             Backup::Starting | Backup::Standby if leads => {
                 let cause = "the backup is starting, so new writes cannot be restored yet";
-                self.add("backup_starting", at, cause, "Wait; if it lasts, read the leader's log");
+                self.add(
+                    Kind::BackupStarting,
+                    at,
+                    cause,
+                    "Wait; if it lasts, read the leader's log",
+                );
             }
             Backup::Running if backup.lag_milliseconds > BACKUP_LAG_MILLISECONDS_MAX => {
                 let cause = format!("the backup is {} s behind", backup.lag_milliseconds / 1000);
-                self.add("backup_behind", at, &cause, REMEDY);
+                self.add(Kind::BackupBehind, at, &cause, REMEDY);
             }
             _ => {}
         }
@@ -212,7 +223,15 @@ impl Findings {
         };
         for cause in status.obstacles.iter().map(String::as_str).chain(of_state) {
             let remedy = "Run `raft-kv follow status`, which names the next step";
-            self.add("following", Some(member), cause, remedy);
+            self.add(Kind::Following, Some(member), cause, remedy);
+        }
+        let refusal = &member.part.refusal_of_source_clients;
+        if !refusal.is_empty() {
+            let cause =
+                format!("after a failover it would refuse the primary's clients: {refusal}");
+            let remedy =
+                "Give both clusters and their clients each other's CA; see docs/standby.md";
+            self.add(Kind::StandbyRefusesClients, Some(member), &cause, remedy);
         }
         for warning in &status.warnings {
             let note = format!("Check your clients, because {warning}");
@@ -239,7 +258,7 @@ impl Findings {
                 "Run `raft-kv follow status` there. If it is gone for good, run `raft-kv follow stop {}` here",
                 urls.as_deref().unwrap_or("URLS")
             );
-            self.add("standby_silent", None, &cause, &remedy);
+            self.add(Kind::StandbySilent, None, &cause, &remedy);
         }
     }
 
@@ -253,7 +272,17 @@ impl Findings {
             );
             let remedy = "Renew it (`raft-kv setup renew`, if setup made it) and replace the file, \
                           which needs no restart";
-            self.add("certificate", Some(member), &cause, remedy);
+            self.add(Kind::Certificate, Some(member), &cause, remedy);
+        }
+        for certificate in &member.part.expiring_clients {
+            let cause = format!(
+                "a connected client has the certificate {:?}, which ends at {}",
+                certificate.subject,
+                Timestamp::from_second(certificate.expiry_second).unwrap_or(Timestamp::MAX)
+            );
+            let remedy = "Renew it (`raft-kv setup renew`, if setup made it), give it to that \
+                          client, and let the client connect again";
+            self.add(Kind::ClientCertificate, Some(member), &cause, remedy);
         }
     }
 
@@ -268,8 +297,9 @@ impl Findings {
         for (flag, values) in flags.iter().filter(|(_, values)| values.len() > 1) {
             let values = values.iter().map(|(value, at)| format!("{value} at {}", at.join(", ")));
             let cause = format!("--{flag} differs: {}", Vec::from_iter(values).join("; "));
-            let remedy = "Give all members the same value, and restart them one at a time";
-            self.add("setting_differs", None, &cause, remedy);
+            let remedy = "Give all members the same value (with setup: install the latest bundles). \
+                          A changed flag needs a restart, one member at a time";
+            self.add(Kind::SettingDiffers, None, &cause, remedy);
         }
     }
 

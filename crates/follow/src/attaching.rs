@@ -27,7 +27,7 @@ pub(crate) async fn start(
     progress: Progress<'_>,
 ) -> Result<String, Error> {
     let (following, revision) = (state.following(), state.store.revision().0);
-    let is_unused = following.is_unused(&state.store, &state.cluster.auth);
+    let is_unused = state.is_unused();
     let source = match find(host, &state, request).await {
         // The flags are newer if the members were restarted with another source.
         Err(error @ Error::Source(..)) if request.urls.is_empty() && !following.urls.is_empty() => {

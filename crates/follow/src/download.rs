@@ -7,6 +7,7 @@ use crate::state::Progress;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use proto::etcdserverpb::SnapshotResponse;
+use replica::Auth;
 use snapshot::Reader;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -46,7 +47,8 @@ impl<S: Stream> Download<S> {
         Ok(Download { stream, first, revision_min, auth_revision_min })
     }
 
-    /// Receives the rest, verifies it, and opens it.
+    /// Receives the rest, verifies it, and opens it. If this cluster keeps its users, they take the
+    /// place of the snapshot's.
     pub(crate) async fn finish<H: Host>(
         mut self,
         host: &H,
@@ -64,7 +66,7 @@ impl<S: Stream> Download<S> {
             part = next_part(&mut self.stream).await?;
         }
         hash.finish()?;
-        let snapshot = Reader::open(file)?;
+        let mut snapshot = Reader::open(file)?;
         // A member sends its own state, and may not be the member that has served the reads.
         if snapshot.revision < self.revision_min
             || snapshot.auth.revision() < self.auth_revision_min
@@ -72,6 +74,10 @@ impl<S: Stream> Download<S> {
             return Err(Error::Obstacle(format!(
                 "a member of the source that lags has sent the snapshot; retry, or {AVOID_BALANCER}"
             )));
+        }
+        let cluster = host.state().cluster;
+        if cluster.following.keeps_users() && !snapshot.auth.is_enabled() {
+            snapshot.auth = Auth::clone(&cluster.auth);
         }
         Ok(snapshot)
     }

@@ -154,8 +154,7 @@ pub(crate) fn urls(host: &impl Host) -> Vec<String> {
 /// Returns whether the cluster follows another, or is about to because of this member's flags.
 pub(crate) fn needs_source(host: &impl Host, state: &State) -> bool {
     let following = state.following();
-    following.follows()
-        || !host.urls().is_empty() && following.is_unused(&state.store, &state.cluster.auth)
+    following.follows() || !host.urls().is_empty() && state.is_unused()
 }
 
 /// Returns whether a command, or else this member's flag, has turned relaying on.

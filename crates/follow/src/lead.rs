@@ -159,7 +159,7 @@ async fn rehearse<H: Host>(
     session: u64,
 ) -> Result<(), Error> {
     let version = source.auth_version().await?;
-    if version != Some(host.state().cluster.auth.version()) {
+    if !version.is_some_and(|it| host.state().has_users_of(it)) {
         refresh_users(host, source, session).await?;
     }
     settings::commit(host, session, settings::recent_leases(host, source, 0).await?).await?;
@@ -177,7 +177,9 @@ async fn stay_current<H: Host>(
 ) -> Result<Infallible, Error> {
     let state = host.state();
     // A restored source reuses auth revisions, and a restore of etcd may leave no trace.
-    let has_etcd_users = source.kind == Kind::Etcd && state.cluster.auth.revision() > 1;
+    let has_etcd_users = source.kind == Kind::Etcd
+        && state.cluster.auth.revision() > 1
+        && !state.following().keeps_users();
     let doubts_users = !has_copied && has_etcd_users;
     let (events, revision) = (Events::new(&state.store, session), state.store.revision().0);
     drop(state);

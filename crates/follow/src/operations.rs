@@ -28,7 +28,7 @@ pub async fn operate(
     let state = current(host).await?;
     let facts = Facts {
         following: state.following(),
-        is_unused: state.following().is_unused(&state.store, &state.cluster.auth),
+        is_unused: state.is_unused(),
         is_trial: state.cluster.ancestry.is_trial(),
         has_identity: state.has_identity(),
         wants_relay: wants_relay(host, &state),

@@ -131,17 +131,19 @@ pub(crate) fn users_show_restore(users: &Auth, state: &State) -> bool {
     // cluster raises their revision too.
     let are_copied =
         state.following().source_position.is_some() && !own.has_new_history_since(users);
-    users.has_new_history_since(own) || are_copied && users.revision() < own.revision()
+    !state.following().keeps_users()
+        && (users.has_new_history_since(own) || are_copied && users.revision() < own.revision())
 }
 
 /// Fails if the users of a restored source would turn off the authentication of a whole copy.
 pub(crate) fn require_protection(state: &State, is_enabled_there: bool) -> Result<(), Error> {
     let has_had_copy = state.following().partial().is_none_or(|it| it.whole_revision > 0);
-    if has_had_copy && state.cluster.auth.is_enabled() && !is_enabled_there {
+    let are_copied = has_had_copy && !state.following().keeps_users();
+    if are_copied && state.cluster.auth.is_enabled() && !is_enabled_there {
         return Err(Error::obstacle(
-            "the restored source has no authentication; enable it there. To turn it off here too, \
-             first run `raft-kv snapshot save FILE`, because the source may have lost keys. Then \
-             run `raft-kv follow restart`, which discards this copy",
+            "the restored source has no authentication; enable it there. To follow it with this \
+             cluster's users, first run `raft-kv snapshot save FILE`, because the source may have \
+             lost keys. Then run `raft-kv follow restart`, which discards this copy",
         ));
     }
     Ok(())

@@ -189,7 +189,7 @@ async fn cut_over(
     {
         return Err(Error::obstacle("another standby has fenced the source too"));
     }
-    if version?.is_some_and(|version| version != member.state().cluster.auth.version()) {
+    if version?.is_some_and(|version| !member.state().has_users_of(version)) {
         return Err(Error::obstacle("the source's users have changed meanwhile; retry"));
     }
     let settings = Some(CopiedSettings { users, ..leases });

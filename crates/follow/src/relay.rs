@@ -21,7 +21,7 @@ fn is_fence_refusal(status: &Status) -> bool {
 
 fn relays(state: &State) -> bool {
     let following = state.following();
-    following.follows() || following.is_unused(&state.store, &state.cluster.auth)
+    following.follows() || state.is_unused()
 }
 
 /// Has `send` make a request at the source, again after each refusal by a fence. Returns `None` if this

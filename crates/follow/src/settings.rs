@@ -87,7 +87,7 @@ pub(crate) async fn poll_users<H: Host>(
         sleep(POLL_PAUSE).await;
         let (version, cluster) = (source.auth_version().await?, host.state().cluster);
         let is_due = match version {
-            Some(version) => version != cluster.auth.version(),
+            Some(version) => !host.state().has_users_of(version),
             None if cluster.following.user_changes != user_changes => true,
             None => read_at.elapsed() >= BLIND_PAUSE.max(PAUSE_FACTOR * took),
         };
@@ -131,6 +131,7 @@ pub(crate) async fn commit(
             ended_leases: ended.split_off(ended.len().saturating_sub(ENTRY_LEASES_MAX)),
             users: std::mem::take(&mut settings.users),
             compacted: std::mem::take(&mut settings.compacted),
+            keeps_users: std::mem::take(&mut settings.keeps_users),
         };
         state::commit(member, Step::Update(SettingsUpdate { session, settings: Some(part) }))
             .await?;

@@ -46,6 +46,16 @@ impl State {
         &self.cluster.following
     }
 
+    /// Returns whether the cluster is new, and may begin to follow.
+    pub fn is_unused(&self) -> bool {
+        self.following().is_unused(&self.store, &self.cluster.auth, self.cluster.feature_level)
+    }
+
+    /// Returns whether the users need no copy from a source with this auth revision and switch.
+    pub(crate) fn has_users_of(&self, version: (u64, bool)) -> bool {
+        version == self.cluster.auth.version() || self.following().keeps_users() && !version.1
+    }
+
     /// Returns whether the store equals the source at this revision or a later one.
     pub fn has_reached(&self, revision: i64) -> bool {
         self.following().partial().is_none() && self.store.revision().0 >= revision

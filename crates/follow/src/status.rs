@@ -23,6 +23,8 @@ pub const CANNOT_RELAY: &str = "relaying would let clients without a certificate
 const LEADER_LACKS_SOURCE: &str = "the leader does not reach the source, so nothing is copied; give all members the same --follow";
 const AFTER_REHEARSAL: &str = "if that was a rehearsal, run `raft-kv follow withdraw` there, and \
     `raft-kv follow unfence` here. Otherwise ";
+const KEEPS_USERS: &str = "the source has no authentication, but this cluster keeps its own users, \
+    and gives clients only their rights";
 const FENCED_SOURCE: &str = "the source is fenced, so it gets no writes";
 
 /// Describes the state of following at this member.
@@ -55,6 +57,7 @@ pub fn status(host: &impl Host) -> StatusResponse {
     (status.history, status.ancestry) = (ancestry.id(), ancestry.encode());
     (status.detached_revision, status.is_trial) = (following.detached_at(), ancestry.is_trial());
     status.warnings.extend(contact.has_open_member_list.then(|| OPEN_MEMBER_LIST.to_owned()));
+    status.warnings.extend(following.keeps_users().then(|| KEEPS_USERS.to_owned()));
     // This is no obstacle, because scripts for release 0.2.0 expect none once `--follow` is removed.
     status.is_source_unwatched = Own::new(host, &state).is_source_unwatched();
     status.obstacles = obstacles(host, &state, &contact, &status);

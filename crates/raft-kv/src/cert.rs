@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 
-pub use authority::{Authority, Pair};
+pub use authority::{Authority, Pair, revocation_list};
 pub use directory::Directory;
 pub use subject::{MEMBER_CN, Subject, checked_name, host};
 

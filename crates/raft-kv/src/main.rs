@@ -61,6 +61,8 @@ enum Command {
     Cert(cert::Options),
     /// Check the whole cluster from any endpoint; exits with 1 if something needs an operator
     Status,
+    /// Serve the web console on loopback, so that a browser needs no certificate
+    Console(cli::Console),
     /// Print the contents of a member's data directory, and mark corrupt parts
     Inspect(inspect::Options),
     /// Check a member's data directory for corruption, and report what a restart would do
@@ -178,6 +180,7 @@ impl Program {
             Command::Playground(options) => playground::run(&options),
             Command::Setup(command) => setup::run(command, &global),
             Command::Cert(options) => cert::run(options, &global),
+            Command::Console(options) => cli::console(&options, &global),
             Command::Status => cli::status(&global),
             Command::Inspect(options) => inspect::run(&options, global.write_out()),
             Command::Doctor(options) => doctor::run(&options),

@@ -125,6 +125,11 @@ impl Target {
 }
 
 impl CheckedTarget {
+    /// Returns a target whose revision is raised as in a restore of a backup.
+    pub fn bumped(member: RestoreTarget) -> CheckedTarget {
+        CheckedTarget { member, bump: DEFAULT_BUMP, trial: None }
+    }
+
     /// Returns the data directory, which may not exist yet.
     pub fn data_dir(&self) -> &Path {
         self.member.data_dir()

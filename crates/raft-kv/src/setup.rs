@@ -4,12 +4,18 @@ mod application;
 mod bundle;
 mod cluster_directory;
 mod files;
+mod given_settings;
 mod install;
+mod issued;
 mod later_members;
 mod machine;
+mod pairs;
 mod plan;
 mod probe;
+mod programs;
 mod readiness;
+mod rebuilding;
+mod revocation;
 mod settings;
 mod start;
 
@@ -17,6 +23,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use cluster_directory::{ClusterDirectory, Renewal};
+use pairs::Primary;
 use plan::{Member, Plan};
 pub use settings::of_client as client_settings;
 
@@ -40,7 +47,7 @@ pub enum Command {
         #[command(flatten)]
         directory: ClusterDirectory,
     },
-    /// Renew the certificates that expire within 180 days
+    /// Renew the certificates that expire within 180 days, and put changed settings into the bundles
     Renew {
         /// Renew all certificates
         #[arg(long)]
@@ -48,6 +55,10 @@ pub enum Command {
         #[command(flatten)]
         directory: ClusterDirectory,
     },
+    /// Lock out an application or a replaced member
+    Revoke(revocation::Options),
+    /// Write a lost directory again, from the files that are installed on the members
+    Rebuild(rebuilding::Options),
     /// Check that this user can write to an archive, as `setup install` does for the service
     CheckBackup {
         /// Archive to check; the last directory of a path is created
@@ -75,7 +86,13 @@ pub struct Cluster {
     /// File with the members' `AWS_*` variables, one NAME=value on each line
     #[arg(long, value_name = "FILE", requires = "backup_url")]
     backup_credentials: Option<PathBuf>,
-    /// Change the backup of an existing cluster, or drop removed members from its settings
+    /// DNS name or address that leads to any member, and that applications use; can be repeated
+    #[arg(long, value_name = "HOST", value_parser = crate::cert::host)]
+    shared_name: Vec<String>,
+    /// Directory of the primary that this cluster will follow, whose CA and settings it takes
+    #[arg(long, value_name = "DIR")]
+    standby_of: Option<PathBuf>,
+    /// Change an existing cluster: its backup, shared names or primary, or drop removed members
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -93,6 +110,8 @@ pub fn run(command: Command, global: &cli::Global) -> ExitCode {
         Command::App(options) => application::run(&options),
         Command::Member { member, replace, directory } => add(&directory, member, replace),
         Command::Renew { force, directory } => renew(&directory, force),
+        Command::Revoke(options) => revocation::run(&options),
+        Command::Rebuild(options) => rebuilding::run(&options),
         Command::CheckBackup { url, unused } => {
             install::check_backup(&url, unused).map(|()| String::new())
         }
@@ -107,23 +126,28 @@ pub fn run(command: Command, global: &cli::Global) -> ExitCode {
 }
 
 fn cluster(options: Cluster) -> Result<String, String> {
-    let Cluster { members, backup_url, backup_credentials, force, directory } = options;
-    let credentials = backup_credentials.as_deref().map(read_credentials).transpose()?;
+    let Cluster { members, backup_url, shared_name: shared_names, force, directory, .. } = options;
+    let credentials = options.backup_credentials.as_deref().map(read_credentials).transpose()?;
     let wanted = Plan::new(members, backup_url.as_deref(), credentials.unwrap_or_default())?;
-    let mut report = if directory.exists() {
-        let present = directory.plan()?;
-        let plan = present.changed_to(wanted)?;
-        if plan != present && !force {
+    let (wanted, primary) =
+        (Plan { shared_names, ..wanted }, options.standby_of.map(Primary::read).transpose()?);
+    let present = directory.exists().then(|| directory.plan()).transpose()?;
+    let mut plan = present.as_ref().map_or(Ok(wanted.clone()), |it| it.changed_to(wanted))?;
+    primary.iter().try_for_each(|it| it.complete(&mut plan, &directory))?;
+    let mut report = match present {
+        Some(present) if plan != present && !force => {
             return Err(format!(
-                "{} describes a cluster with more members or another backup; add --force to \
-                 change it, or choose another --dir",
+                "{} describes a cluster with more members, or another backup, shared name or \
+                 primary; add --force to change it, or choose another --dir",
                 directory.dir.display()
             ));
         }
-        directory.update(&plan, Renewal::Never)?
-    } else {
-        directory.create(wanted)?
+        Some(_) => directory.update(&plan, Renewal::Never)?,
+        None => directory
+            .create(plan, primary.as_ref().map_or(Ok(Vec::new()), Primary::shared_files)?)?,
     };
+    let next_steps = primary.as_ref().map(|it| it.next_steps(&directory)).unwrap_or_default();
+    report += &primary.map_or(Ok(String::new()), |it| it.link(&directory))?;
     report += "\nCopy each bundle to its machine, and run `raft-kv setup install BUNDLE` there as \
                root.\nAdd --new if the cluster has never run.\n\nAll of these files are secret. \
                Store a copy away from the members and the archive:\n  ca.key      signs certificates, including those of root\n";
@@ -131,24 +155,13 @@ fn cluster(options: Cluster) -> Result<String, String> {
         Some(_) => "  backup.key  decrypts the backup; nothing can be restored without it\n",
         None => "\nThis cluster has no backup, because --backup-url is not set.\n",
     };
-    Ok(report)
+    Ok(report + &next_steps)
 }
 
 /// Reads `--backup-credentials`, and returns them as lines of a member's settings.
 fn read_credentials(path: &Path) -> Result<String, String> {
-    let text = files::read(path)?;
-    let variables = settings::parse(&text);
-    let is_valid = |name: &str| {
-        name.starts_with("AWS_") && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_')
-    };
-    let is_plain = |value: &str| !value.is_empty() && !value.contains(" #");
-    if variables.is_empty() || !variables.iter().all(|it| is_valid(it.0) && is_plain(it.1)) {
-        return Err(format!(
-            "{} must have only lines such as AWS_ACCESS_KEY_ID=value, with no comment after a value",
-            path.display()
-        ));
-    }
-    settings::assignments("", &variables)
+    given_settings::credentials(&files::read(path)?)
+        .map_err(|why| format!("{} {why}", path.display()))
 }
 
 fn add(
@@ -157,11 +170,15 @@ fn add(
     replace: Option<String>,
 ) -> Result<String, String> {
     let (mut plan, name) = (directory.plan()?, member.name.clone());
+    let lockout = replace
+        .as_ref()
+        .map(|it| format!("Then lock out the old machine with `raft-kv setup revoke {it}`.\n"));
+    let lockout = lockout.unwrap_or_default();
     plan.add(member, replace)?;
     let report = directory.update(&plan, Renewal::Never)?;
     Ok(format!(
         "{report}\nCopy {name}.bundle to its machine, and run `raft-kv setup install \
-         {name}.bundle` there as root.\nGive clients their new client.env, which lists the member.\n"
+         {name}.bundle` there as root.\nGive clients their new client.env, which lists the member.\n{lockout}"
     ))
 }
 
@@ -169,5 +186,5 @@ fn renew(directory: &ClusterDirectory, force: bool) -> Result<String, String> {
     let renewal = if force { Renewal::All } else { Renewal::Due };
     Ok(directory.update(&directory.plan()?, renewal)?
         + "\nInstall renewed bundles with `raft-kv setup install --force BUNDLE`, and give clients \
-           their\nrenewed folders. Members need no restart.\n")
+           their\nrenewed folders. A member needs a restart only if its settings have changed.\n")
 }

@@ -111,8 +111,20 @@ fn restore(options: &Restore) -> Result<(), String> {
     }
     let is_skipped = options.skip_hash_check == Some(true);
     let check = if is_skipped { HashCheck::Skipped } else { HashCheck::Required };
+    let (dataset, time) = read_dataset(&options.file, check, target.data_dir())?;
+    let highest =
+        if target.is_bumped() { block_on(options.archive.highest_revision()) } else { Ok(0) };
+    target.write(dataset, &time, highest)
+}
+
+/// Returns the state in a snapshot, and the words that date it. Long values stay below `scratch`.
+pub fn read_dataset(
+    file: &Path,
+    check: HashCheck,
+    scratch: &Path,
+) -> Result<(Dataset, String), String> {
     let Contents { store, auth, generation, ancestry, level, missing_leases } =
-        load(&options.file, check, target.data_dir())?;
+        load(file, check, scratch)?;
     if let Some(first) = missing_leases.first() {
         cli::print_error(format_args!(
             "Warning: keys are attached to {} leases that the snapshot lacks, such as {:016x}. As \
@@ -122,13 +134,11 @@ fn restore(options: &Restore) -> Result<(), String> {
         ));
     }
     // The format has no time.
-    let modified = options.file.metadata().and_then(|file| file.modified()).ok();
+    let modified = file.metadata().and_then(|file| file.modified()).ok();
     let time = modified.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
     let time = time.map_or("an unknown time".to_owned(), |time| cli::local_time(time.as_secs()));
     let dataset = Dataset { store, auth, generation, ancestry, source_level: Some(level) };
-    let highest =
-        if target.is_bumped() { block_on(options.archive.highest_revision()) } else { Ok(0) };
-    target.write(dataset, &format!("the file, last modified at {time},"), highest)
+    Ok((dataset, format!("the file, last modified at {time},")))
 }
 
 fn load(path: &Path, check: HashCheck, scratch: &Path) -> Result<Contents, String> {

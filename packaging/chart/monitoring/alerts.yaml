@@ -251,6 +251,14 @@ groups:
           summary: 'A certificate in --{{ $labels.flag }} of {{ $labels.instance }} of {{ $labels.job }} has {{ $value | printf "%.1f" }} days left.'
           runbook: docs/monitoring.md#alerts
 
+      - alert: RaftKvClientCertificateExpiring
+        expr: (raftkv_client_certificate_expiry_timestamp_seconds{job=~".*raft-kv.*"} - time()) / 86400 < 14
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The certificate of a client of {{ $labels.instance }} of {{ $labels.job }} has {{ $value | printf "%.1f" }} days left.'
+          runbook: docs/monitoring.md#alerts
+
       - alert: RaftKvAuditRecordsDropped
         expr: increase(raftkv_audit_dropped_total{job=~".*raft-kv.*"}[15m]) > 0
         for: 1m

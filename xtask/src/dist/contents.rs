@@ -51,6 +51,10 @@ impl Contents {
         }
         self.install_completions(root, prefix)?;
         self.install_documents(root)?;
+        for name in ["alerts.yaml", "dashboard.json"] {
+            let text = source(&format!("packaging/chart/monitoring/{name}"))?;
+            write(&root.join("share/raft-kv").join(name), text, 0o644)?;
+        }
         for (name, path, mode) in [
             ("raft-kv.service", "lib/systemd/system/raft-kv.service", 0o644),
             ("sysusers.conf", "lib/sysusers.d/raft-kv.conf", 0o644),

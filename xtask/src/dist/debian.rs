@@ -21,6 +21,8 @@ pub fn build(
     let architecture = contents.architecture.debian_name;
     contents.install(&root.join("usr"), Prefix::System)?;
     write(&root.join("etc/raft-kv/raft-kv.env"), source("packaging/systemd/raft-kv.env")?, 0o600)?;
+    let exception = source("packaging/debian/needrestart.conf")?;
+    write(&root.join("etc/needrestart/conf.d/raft-kv.conf"), exception, 0o644)?;
     let overrides = source("packaging/debian/lintian-overrides")?;
     write(&root.join("usr/share/lintian/overrides/raft-kv"), overrides, 0o644)?;
     install_documents(&root.join("usr/share/doc/raft-kv"), release)?;

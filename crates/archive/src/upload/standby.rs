@@ -58,8 +58,10 @@ async fn check(member: &dyn Member, known: &mut Known) -> io::Result<()> {
     if let Some((history, tail)) = found {
         if let Some(base) = tail.base.filter(|_| tail.base != readable) {
             if_intact(history.get_base(base).await)?;
-            let probe = ProbeName(member.state().status.id);
+            let probe = ProbeName(member.state().status.id, member.unix_time().as_millis() as u64);
             history.put(probe, Bytes::new(), false).await?;
+            // An operator may have forbidden removals, which the leader reports.
+            let _ = history.remove([probe].into_iter()).await;
         }
         *known = Some((history, tail.base));
     }

@@ -1,4 +1,5 @@
-//! Checks the certificate with which the command connects. No member announces its expiry.
+//! Checks the certificate with which the command connects. Members announce only long-lived ones, and only
+//! to administrators.
 
 use std::fs;
 use std::path::PathBuf;
@@ -7,7 +8,7 @@ use std::time::UNIX_EPOCH;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use cert_path::Certificate;
-use findings::Findings;
+use findings::{Findings, Kind};
 
 use super::survey::NOTICE_SECONDS_MAX;
 use crate::arguments::SecurityFlags;
@@ -24,7 +25,7 @@ pub(super) fn check(flags: &SecurityFlags, findings: &mut Findings) {
         );
         let remedy = "Renew it (`raft-kv setup renew`, if setup made it), and check the \
                       certificates of the other clients";
-        findings.add("client_certificate", None, &cause, remedy);
+        findings.add(Kind::ClientCertificate, None, &cause, remedy);
     }
 }
 

@@ -42,7 +42,8 @@ fn explain(error: Error) -> Failure {
         ),
         Code::Unavailable | Code::DeadlineExceeded => Failure::from(error).with_hint(
             "Check that the member runs, or name another in --endpoints. A member that has had no \
-             leader since its start serves only `raft-kv member status`, at its peer address.",
+             leader since its start serves only its peers: see `journalctl -u raft-kv` there, or run \
+             `raft-kv member status` at its peer address with a member's certificate.",
         ),
         _ => error.into(),
     }

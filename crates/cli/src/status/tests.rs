@@ -1,8 +1,10 @@
 //! The findings for faults that are expensive to cause in real processes.
 
 use findings::{Findings, Member, Survey};
+use proto::backup::State as Backup;
 use proto::members::MemberHealth;
 use proto::monitor::Peer;
+use proto::status::MemberPart;
 
 use super::output::as_text;
 
@@ -92,4 +94,106 @@ fn held_level_is_a_note_once_all_members_support_more() {
 #[test]
 fn control_characters_in_a_name_do_not_reach_the_terminal() {
     assert!(!assert_finds(&[], |it| it.members[0].peer.name.push('\x1b')).contains('\x1b'));
+}
+
+fn backup(survey: &mut Survey, n: usize, state: Backup, lag_milliseconds: u64) {
+    let overview = survey.members[n].part.overview.get_or_insert_default();
+    let status = overview.backup.get_or_insert_default();
+    status.set_state(state);
+    status.lag_milliseconds = lag_milliseconds;
+}
+
+fn use_disk(survey: &mut Survey, percent: u64) {
+    let part = &mut survey.members[0].part;
+    part.overview.get_or_insert_default().store_bytes = percent;
+    part.space.get_or_insert_default().disk_quota_bytes = 100;
+}
+
+fn follow(survey: &mut Survey, lag_milliseconds: u64) -> &mut MemberPart {
+    let status = survey.members[0].part.following.get_or_insert_default();
+    status.set_state(proto::follow::State::Following);
+    status.lag_milliseconds = lag_milliseconds;
+    &mut survey.members[0].part
+}
+
+fn set_flag(survey: &mut Survey, values: [&str; 3]) {
+    for (member, value) in survey.members.iter_mut().zip(values) {
+        let mut setting = proto::status::Setting::default();
+        (setting.flag, setting.value) = ("client-crl-file".to_owned(), value.to_owned());
+        member.part.settings.push(setting);
+    }
+}
+
+#[test]
+fn each_threshold_separates_no_problem_from_its_kind() {
+    type Change = fn(&mut Survey);
+    let rows: [(&str, [Change; 2]); 7] = [
+        (
+            "no_quorum",
+            [|it| it.health.tolerated_failures = 0, |it| it.health.tolerated_failures = -1],
+        ),
+        ("quota", [|it| use_disk(it, 79), |it| use_disk(it, 80)]),
+        (
+            "backup_behind",
+            [
+                |it| backup(it, 0, Backup::Running, 900_000),
+                |it| backup(it, 0, Backup::Running, 900_001),
+            ],
+        ),
+        (
+            "backup_starting",
+            [|it| backup(it, 1, Backup::Starting, 0), |it| backup(it, 0, Backup::Starting, 0)],
+        ),
+        (
+            "backup_off",
+            [
+                |it| backup(it, 1, Backup::Off, 0),
+                |it| {
+                    [(0, Backup::Running), (1, Backup::Off)]
+                        .into_iter()
+                        .for_each(|(n, state)| backup(it, n, state, 0))
+                },
+            ],
+        ),
+        ("following", [|it| _ = follow(it, 60_000), |it| _ = follow(it, 60_001)]),
+        ("setting_differs", [|it| set_flag(it, ["a"; 3]), |it| set_flag(it, ["a", "a", "none"])]),
+    ];
+    for (kind, [below, at]) in rows {
+        assert_finds(&[], below);
+        assert_finds(&[kind], at);
+    }
+}
+
+#[test]
+fn each_reported_fault_has_its_kind() {
+    assert_finds(&["alarm"], |it| it.overview.alarms.push(Default::default()));
+    assert_finds(&["disk_full"], |it| it.health.members[1].ailment = "disk_full".to_owned());
+    assert_finds(&["disk_low"], |it| {
+        it.members[0].part.space.get_or_insert_default().is_disk_low = true
+    });
+    assert_finds(&["team_refused"], |it| {
+        it.members[0].part.space.get_or_insert_default().is_crowded = true
+    });
+    assert_finds(&["backup_failing"], |it| backup(it, 1, Backup::Failing, 0));
+    assert_finds(&["certificate"], |it| it.members[0].part.expiring.push(Default::default()));
+    assert_finds(&["client_certificate"], |it| {
+        it.members[0].part.expiring_clients.push(Default::default())
+    });
+    assert_finds(&["standby_refuses_clients"], |it| {
+        follow(it, 0).refusal_of_source_clients = "CA".to_owned()
+    });
+}
+
+#[test]
+fn dead_endpoint_is_a_problem_of_its_own_unless_a_member_advertises_it() {
+    let peer = Peer { client_urls: vec!["https://m1:2379".to_owned()], ..Peer::default() };
+    let survey =
+        Survey { members: vec![Member { peer, ..Member::default() }], ..Survey::default() };
+    for (endpoint, count) in
+        [("M1:2379", 0), ("https://m1:2379/", 0), ("m1:2380", 1), ("m2:2379", 1)]
+    {
+        let mut findings = Findings::default();
+        super::endpoints::check(&[(endpoint, String::new())], &survey, &mut findings);
+        assert_eq!(findings.problems.len(), count, "{endpoint}");
+    }
 }

@@ -50,7 +50,7 @@ impl SimHost {
     /// Returns whether the cluster follows another, or is about to because of this member's flag.
     pub fn needs_source(&self) -> bool {
         let state = self.own().published.borrow();
-        let is_unused = || state.following().is_unused(&state.store, &state.cluster.auth);
+        let is_unused = || state.is_unused();
         state.following().follows() || !self.urls().is_empty() && is_unused()
     }
 

@@ -117,6 +117,15 @@ pub struct MemberPart {
     pub top: ::core::option::Option<crate::monitor::TopResponse>,
     #[prost(message, optional, tag = "13")]
     pub holders: ::core::option::Option<crate::sharing::HoldersResponse>,
+    /// Further fields of `Gather`.
+    /// The certificates of connected clients that are due for renewal. For
+    /// administrators.
+    #[prost(message, repeated, tag = "14")]
+    pub expiring_clients: ::prost::alloc::vec::Vec<crate::monitor::Certificate>,
+    /// The reason why this standby would refuse the clients of its source; otherwise
+    /// empty.
+    #[prost(string, tag = "15")]
+    pub refusal_of_source_clients: ::prost::alloc::string::String,
 }
 /// The two limits that the overview's `quota_bytes` combines.
 #[non_exhaustive]

@@ -1,9 +1,10 @@
 //! A certificate authority: creates or loads its key, and signs certificates.
 
-use cert_path::{Authorities, Presenter};
+use cert_path::{Authorities, Certificate, Presenter};
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName,
+    DnType, DnValue, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
+    RevokedCertParams,
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -20,6 +21,7 @@ const CA_VALIDITY: Duration = Duration::days(3650);
 const CLOCK_SKEW: Duration = Duration::hours(1);
 
 /// A certificate and its private key, in PEM.
+#[derive(Clone)]
 pub struct Pair {
     pub certificate: String,
     pub key: String,
@@ -35,6 +37,11 @@ impl Pair {
         let (validity, time) =
             (parsed.validity(), OffsetDateTime::now_utc() + Duration::days(days));
         (validity.not_before.to_datetime()..validity.not_after.to_datetime()).contains(&time)
+    }
+
+    /// Returns the fields of the certificate, if it can be parsed.
+    pub fn fields(&self) -> Option<Certificate> {
+        Certificate::parse(&CertificateDer::from_pem_slice(self.certificate.as_bytes()).ok()?).ok()
     }
 
     /// Returns whether a CA in this PEM text has signed the certificate. Ignores the dates.
@@ -126,6 +133,32 @@ impl Authority {
             _ => Err(UNUSUAL_SUBJECT.into()),
         }
     }
+}
+
+/// Returns a revocation list in PEM.
+///
+/// Members check no list's signature, and apply that of an unknown issuer to the certificates of all
+/// CAs. So this one has an issuer of its own: it needs no `ca.key`, and outlasts a change of the CA.
+/// The serial numbers of [`Authority::issue`] are hashes of the keys, so none is used twice.
+pub fn revocation_list(serials: &[Vec<u8>]) -> Result<String, String> {
+    let (now, mut issuer) = (OffsetDateTime::now_utc(), CertificateParams::default());
+    fill(&mut issuer, "Raft-KV revocations", now + CA_VALIDITY);
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?;
+    let revoked = |serial: &Vec<u8>| RevokedCertParams {
+        serial_number: serial.clone().into(),
+        revocation_time: now,
+        reason_code: None,
+        invalidity_date: None,
+    };
+    let list = CertificateRevocationListParams {
+        this_update: now,
+        next_update: now + CA_VALIDITY,
+        crl_number: now.unix_timestamp().unsigned_abs().into(),
+        issuing_distribution_point: None,
+        revoked_certs: serials.iter().map(revoked).collect(),
+        key_identifier_method: KeyIdMethod::Sha256,
+    };
+    list.signed_by(&Issuer::new(issuer, key)).and_then(|it| it.pem()).map_err(failed)
 }
 
 const UNUSUAL_SUBJECT: &str = "the subject of ca.crt has a repeated attribute or an unusual \

@@ -1,11 +1,15 @@
 //! The command `setup app`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use proto::status::MemberPart;
 use raft_kv_client::{Client, Error, Permission, PermissionType, prefix_range};
 
-use super::bundle;
 use super::cluster_directory::{ClusterDirectory, Renewal, folder_of};
+use super::plan::Plan;
+use super::programs::Program;
+use super::{bundle, issued};
 
 /// Long enough for the first election of a cluster that has just been installed.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -18,6 +22,9 @@ pub struct Options {
     /// Prefix of the keys that it may read and write [default: /NAME/]
     #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     prefix: Option<String>,
+    /// Program that uses the folder, which then has settings for it
+    #[arg(long = "for", value_name = "PROGRAM")]
+    program: Option<Program>,
     /// Accept a prefix that overlaps another role's keys, or a user or role with other rights
     #[arg(long)]
     force: bool,
@@ -25,44 +32,75 @@ pub struct Options {
     directory: ClusterDirectory,
 }
 
-/// The roles of a user and the permissions of the role of the same name, if they exist.
+/// The roles of a user, if that exists, and the permissions of all roles but `root`.
+#[derive(Default)]
 struct Rights {
     roles: Option<Vec<String>>,
-    permissions: Option<Vec<Permission>>,
+    permissions: BTreeMap<String, Vec<Permission>>,
+}
+
+/// The rights that an application gets.
+#[derive(Debug, PartialEq)]
+enum Grant {
+    Nothing,
+    /// A role of its own, with this permission.
+    Prefix(Permission),
+    Root,
 }
 
 /// Creates the user, and only then writes its certificate. Returns a report.
 pub fn run(options: &Options) -> Result<String, String> {
-    let Options { name, directory, .. } = options;
+    let Options { name, directory, program, .. } = options;
     if name == "root" {
         return Err("root is the administrator; choose another name".to_owned());
     }
-    let prefix = options.prefix.clone().unwrap_or_else(|| format!("/{name}/"));
+    let usual = || program.map_or_else(|| format!("/{name}/"), |it| it.prefix().to_owned());
+    let prefix = options.prefix.clone().unwrap_or_else(usual);
+    let (grant, right) = match program {
+        Some(Program::Prometheus) if options.prefix.is_some() => {
+            return Err("Prometheus reads no keys; omit --prefix".to_owned());
+        }
+        Some(Program::Prometheus) => {
+            (Grant::Nothing, "may read the metrics, and no key".to_owned())
+        }
+        Some(Program::Kubernetes) => {
+            (Grant::Root, "has the role root, because only that may compact".to_owned())
+        }
+        Some(Program::Patroni) | None => (
+            Grant::of_prefix(&prefix),
+            format!("may read and write the keys that begin with {prefix}"),
+        ),
+    };
     let plan = directory.plan()?;
-    let files = directory.client_files(&plan, name, Renewal::Never)?;
-    let (ca, root) = (directory.ca()?, directory.client_pair("root", Renewal::Never)?);
-    let has_other_rights = crate::backup::block_on(async {
-        let client = bundle::client(&plan.endpoints(), &ca, &root, TIMEOUT)?;
-        create_user(&client, options, &prefix).await
-    })?;
-    if has_other_rights {
-        cli::print_error(format_args!(
-            "Warning: {name} keeps its other rights, including any earlier prefix. List them with \
-             `raft-kv user get {name} --detail`, and remove them with `role revoke-permission` or \
-             `user revoke-role`."
-        ));
+    let mut files = directory.client_files(&plan, name, Renewal::Never)?;
+    if let Some(file) = program.map(|it| it.file(&plan, name, &prefix)) {
+        files.retain(|it| it.0 != file.0);
+        files.push(file);
     }
-    Ok(format!(
-        "{}\nThe user {name} may read and write the keys that begin with {prefix}\n\
-         Give the application the folder {}.\n",
-        directory.report(&directory.write(files)?),
-        directory.dir.join(folder_of(name)).display()
-    ))
+    crate::backup::block_on(async {
+        create_user(&administrator(directory, &plan)?, options, &grant).await
+    })?;
+    let folder = directory.dir.join(folder_of(name));
+    let next = match program.map(Program::places) {
+        None => format!("Give the application the folder {}.", folder.display()),
+        Some((file, place)) => {
+            format!(
+                "Copy the folder {} into {place}, and use the settings in its {file}.",
+                folder.display()
+            )
+        }
+    };
+    Ok(format!("{}\nThe user {name} {right}\n{next}\n", directory.report(&directory.write(files)?)))
 }
 
-/// Returns whether the user has rights beside the prefix.
-async fn create_user(client: &Client, options: &Options, prefix: &str) -> Result<bool, String> {
-    let name = &options.name;
+/// Creates a client with the administrator's certificate. Needs a runtime.
+pub fn administrator(directory: &ClusterDirectory, plan: &Plan) -> Result<Client, String> {
+    let (ca, root) = (directory.ca()?, directory.client_pair("root", Renewal::Never)?);
+    bundle::client(&plan.endpoints(), &ca, &root, TIMEOUT)
+}
+
+async fn create_user(client: &Client, options: &Options, grant: &Grant) -> Result<(), String> {
+    let Options { name, directory, .. } = options;
     let failed = |error: Error| {
         format!("cannot create the user {name}: {error}; check that the cluster runs, and retry")
     };
@@ -71,30 +109,71 @@ async fn create_user(client: &Client, options: &Options, prefix: &str) -> Result
                     run `raft-kv auth enable` first"
             .to_owned());
     }
-    let (key, range_end) = prefix_range(prefix.to_owned().into());
-    let wanted = Permission { perm_type: PermissionType::Readwrite.into(), key, range_end };
     let rights = Rights::read(client, name).await.map_err(failed)?;
-    let has_others = rights.roles.iter().flatten().any(|role| role != name)
-        || rights.permissions.iter().flatten().any(|permission| *permission != wanted);
-    if has_others && !options.force {
-        return Err(format!(
-            "the user or role {name} exists with other rights, which the certificate would have \
-             too; choose another name, or add --force"
+    let has_others = rights.check(name, grant, options.force)?;
+    if rights.roles.is_none() {
+        require_earlier_keys_refused(client, directory, name).await?;
+    }
+    rights.complete(client, name, grant).await.map_err(failed)?;
+    if has_others {
+        cli::print_error(format_args!(
+            "Warning: {name} keeps its other rights, including any earlier prefix. List them with \
+             `raft-kv user get {name} --detail`, and remove them with `role revoke-permission` or \
+             `user revoke-role`."
         ));
     }
-    let is_granted = rights.permissions.iter().flatten().any(|permission| *permission == wanted);
-    if !is_granted && !options.force {
-        for role in client.role_list().await.map_err(failed)?.roles {
-            let granted = client.role_get(&role).await.map_err(failed)?.perm;
-            if role != "root" && granted.iter().any(|it| overlaps(it, &wanted)) {
-                return Err(format!(
-                    "the prefix {prefix:?} overlaps the keys of the role {role}; choose another \
-                     --prefix, or add --force to share them"
-                ));
-            }
+    Ok(())
+}
+
+/// Fails if a new user would give its rights to revoked certificates that a member still accepts. Warns
+/// of those that were never revoked.
+async fn require_earlier_keys_refused(
+    client: &Client,
+    directory: &ClusterDirectory,
+    name: &str,
+) -> Result<(), String> {
+    let ((_, lists), owner) = (directory.revocations()?, format!("client-{name}"));
+    let earlier = issued::all(directory)?.into_iter().filter(|it| it.0 == owner);
+    let (revoked, valid): (Vec<_>, Vec<_>) = earlier.partition(|it| lists.has(&it.1));
+    if !revoked.is_empty() {
+        let status = client
+            .cluster_status(false)
+            .await
+            .map_err(|error| format!("cannot check the members: {error}"))?;
+        let wanted = lists.summary();
+        let has_lists = |part: &MemberPart| {
+            part.settings.iter().any(|it| it.flag == "client-crl-file" && it.value == wanted)
+        };
+        if !status.members.iter().all(has_lists) {
+            return Err(format!(
+                "a member may still accept the revoked certificates of {name}; install all bundles \
+                 first, or choose another name"
+            ));
         }
     }
-    rights.complete(client, name, wanted).await.map(|()| has_others).map_err(failed)
+    if !valid.is_empty() {
+        cli::print_error(format_args!(
+            "Warning: the earlier certificates of {name} have these rights too. If a key has leaked, \
+             run `raft-kv setup revoke {name}`."
+        ));
+    }
+    Ok(())
+}
+
+impl Grant {
+    fn of_prefix(prefix: &str) -> Grant {
+        let (key, range_end) = prefix_range(prefix.to_owned().into());
+        Grant::Prefix(Permission { perm_type: PermissionType::Readwrite.into(), key, range_end })
+    }
+
+    /// Returns the role that the user with this name gets.
+    fn role<'a>(&self, name: &'a str) -> Option<&'a str> {
+        match self {
+            Grant::Nothing => None,
+            Grant::Prefix(_) => Some(name),
+            Grant::Root => Some("root"),
+        }
+    }
 }
 
 fn overlaps(first: &Permission, second: &Permission) -> bool {
@@ -108,30 +187,112 @@ fn overlaps(first: &Permission, second: &Permission) -> bool {
 
 impl Rights {
     async fn read(client: &Client, name: &str) -> Result<Rights, Error> {
-        let mut rights = Rights { roles: None, permissions: None };
+        let mut rights = Rights::default();
         if client.user_list().await?.users.iter().any(|user| user == name) {
             rights.roles = Some(client.user_get(name).await?.roles);
         }
-        if client.role_list().await?.roles.iter().any(|role| role == name) {
-            rights.permissions = Some(client.role_get(name).await?.perm);
+        for role in client.role_list().await?.roles.into_iter().filter(|it| it != "root") {
+            let permissions = client.role_get(&role).await?.perm;
+            rights.permissions.insert(role, permissions);
         }
         Ok(rights)
     }
 
-    /// Makes the changes that an earlier run has not made.
-    async fn complete(self, client: &Client, name: &str, wanted: Permission) -> Result<(), Error> {
-        if self.permissions.is_none() {
-            client.role_add(name).await?;
+    /// Decides whether a user may get these rights. Returns whether it has others too.
+    fn check(&self, name: &str, grant: &Grant, is_forced: bool) -> Result<bool, String> {
+        let (role, mut roles) = (grant.role(name), self.roles.iter().flatten());
+        let own = self
+            .permissions
+            .get(name)
+            .filter(|_| role == Some(name))
+            .map_or(&[][..], Vec::as_slice);
+        let is_wanted = |it: &Permission| matches!(grant, Grant::Prefix(wanted) if wanted == it);
+        let has_others =
+            roles.clone().any(|it| Some(it.as_str()) != role) || !own.iter().all(is_wanted);
+        let is_shared = |it: &Permission| match grant {
+            Grant::Nothing => false,
+            Grant::Prefix(wanted) => overlaps(it, wanted),
+            Grant::Root => true,
+        };
+        let is_granted = own.iter().any(is_wanted) || roles.any(|it| it == "root");
+        let shared =
+            self.permissions.iter().find(|(_, all)| !is_granted && all.iter().any(is_shared));
+        match (shared, grant) {
+            _ if is_forced => Ok(has_others),
+            _ if has_others => Err(format!(
+                "the user or role {name} exists with other rights, which the certificate would have \
+                 too; choose another name, or add --force"
+            )),
+            (None, _) => Ok(false),
+            (Some((role, _)), Grant::Root) => Err(format!(
+                "an API server needs the role root, so it could use the keys of the role {role} too; \
+                 give it a cluster of its own, or add --force"
+            )),
+            (Some((role, _)), _) => Err(format!(
+                "the prefix overlaps the keys of the role {role}; choose another --prefix, or add \
+                 --force to share them"
+            )),
         }
-        if !self.permissions.unwrap_or_default().contains(&wanted) {
-            client.role_grant_permission(name, wanted).await?;
+    }
+
+    /// Makes the changes that an earlier run has not made.
+    async fn complete(&self, client: &Client, name: &str, grant: &Grant) -> Result<(), Error> {
+        if let Grant::Prefix(wanted) = grant {
+            let present = self.permissions.get(name);
+            if present.is_none() {
+                client.role_add(name).await?;
+            }
+            if !present.is_some_and(|it| it.contains(wanted)) {
+                client.role_grant_permission(name, wanted.clone()).await?;
+            }
         }
         if self.roles.is_none() {
             client.user_add(name, None).await?;
         }
-        if !self.roles.iter().flatten().any(|role| role == name) {
-            client.user_grant_role(name, name).await?;
+        if let Some(role) = grant.role(name)
+            && !self.roles.iter().flatten().any(|it| it == role)
+        {
+            client.user_grant_role(name, role).await?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rights_beyond_the_request_and_shared_keys_need_force() {
+        let (own, other) = (Grant::of_prefix("/shop/"), Grant::of_prefix("/cart/"));
+        let inside = Grant::of_prefix("/cart/items/");
+        for (roles, prefixes, grant, expected) in [
+            (None, "", &own, Ok(())),
+            (None, "cart=/cart/", &own, Ok(())),
+            (None, "cart=/cart/", &inside, Err("overlaps")),
+            (None, "cart=/cart/", &Grant::Nothing, Ok(())),
+            (None, "", &Grant::Root, Ok(())),
+            (None, "cart=/cart/", &Grant::Root, Err("cluster of its own")),
+            (Some("root"), "cart=/cart/", &Grant::Root, Ok(())),
+            (Some("root"), "", &own, Err("other rights")),
+            (Some("shop"), "shop=/shop/ cart=/", &own, Ok(())),
+            (Some("shop"), "shop=/shop/", &other, Err("other rights")),
+            (Some("shop"), "shop=/shop/", &Grant::Nothing, Err("other rights")),
+        ] {
+            let mut rights =
+                Rights { roles: roles.map(|it| vec![it.to_owned()]), ..Rights::default() };
+            for (role, prefix) in prefixes.split(' ').filter_map(|it| it.split_once('=')) {
+                let Grant::Prefix(permission) = Grant::of_prefix(prefix) else { unreachable!() };
+                rights.permissions.insert(role.to_owned(), vec![permission]);
+            }
+            let decided = rights.check("shop", grant, false);
+            let is_expected = match (&decided, expected) {
+                (Ok(has_others), Ok(())) => !has_others,
+                (Err(error), Err(part)) => error.contains(part),
+                _ => false,
+            };
+            assert!(is_expected, "{roles:?}, {prefixes}, {grant:?}: {decided:?}");
+            assert_eq!(rights.check("shop", grant, true), Ok(expected == Err("other rights")));
+        }
     }
 }

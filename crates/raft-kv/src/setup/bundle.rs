@@ -6,6 +6,7 @@ use std::time::Duration;
 use raft_kv_client::{Client, Options, Tls};
 use serde_json::{Value, json};
 use server::identity::hex_digest;
+use server::parsers::Revocations;
 
 use super::files;
 use super::plan::{Member, Plan, text};
@@ -13,8 +14,10 @@ use crate::cert::Pair;
 
 /// The start of the first line. A checksum follows, and the second line is JSON.
 const HEADER: &str = "raft-kv bundle 1 ";
+/// The same for a bundle that release 0.3.0 must refuse, because it would drop a part of it.
+const HEADER_2: &str = "raft-kv bundle 2 ";
 
-/// A member's settings and secrets. The keys of the CA and of root are not among them.
+/// A member's settings and secrets. The keys of the CA and of the administrator are not among them.
 pub struct Bundle {
     pub plan: Plan,
     pub member: Member,
@@ -22,6 +25,12 @@ pub struct Bundle {
     pub ca: String,
     pub pair: Pair,
     pub backup_key: Option<String>,
+    /// The revocation lists; `None` from release 0.3.0.
+    pub revoked: Option<String>,
+    /// The lines of the settings for all members.
+    pub common: String,
+    /// A certificate of `root` for the other cluster of a pair.
+    pub follower: Option<Pair>,
 }
 
 impl Bundle {
@@ -43,9 +52,21 @@ impl Bundle {
             "certificate": self.pair.certificate,
             "key": self.pair.key,
             "backup_key": self.backup_key,
+            "revoked": self.revoked,
+            "settings": self.common,
+            "follow_certificate": self.follower.as_ref().map(|it| &it.certificate),
+            "follow_key": self.follower.as_ref().map(|it| &it.key),
         })
         .to_string();
-        format!("{HEADER}{}\n{body}\n", hex_digest(body.as_bytes()))
+        let has_more = self.has_revocations() || !self.common.is_empty() || self.follower.is_some();
+        let header = if has_more { HEADER_2 } else { HEADER };
+        format!("{header}{}\n{body}\n", hex_digest(body.as_bytes()))
+    }
+
+    /// Returns whether any certificate is revoked.
+    pub fn has_revocations(&self) -> bool {
+        let lists = self.revoked.as_ref().map(|it| Revocations::parse(it.as_bytes()));
+        lists.is_some_and(|it| it.is_ok_and(|lists| lists.serials().next().is_some()))
     }
 
     /// Returns the other members.
@@ -54,7 +75,8 @@ impl Bundle {
     }
 
     fn decode(file: &str) -> Option<Bundle> {
-        let (checksum, body) = file.trim().strip_prefix(HEADER)?.split_once('\n')?;
+        let rest = [HEADER, HEADER_2].iter().find_map(|it| file.trim().strip_prefix(it))?;
+        let (checksum, body) = rest.split_once('\n')?;
         if checksum != hex_digest(body.as_bytes()) {
             return None;
         }
@@ -63,7 +85,11 @@ impl Bundle {
         let member = plan.members.iter().find(|it| it.name == name)?.clone();
         let pair = Pair { certificate: text(&value["certificate"])?, key: text(&value["key"])? };
         let (ca, backup_key) = (text(&value["ca"])?, text(&value["backup_key"]));
-        Some(Bundle { plan, member, ca, pair, backup_key })
+        let follower = text(&value["follow_certificate"]).zip(text(&value["follow_key"]));
+        let follower = follower.map(|(certificate, key)| Pair { certificate, key });
+        let (revoked, common) =
+            (text(&value["revoked"]), text(&value["settings"]).unwrap_or_default());
+        Some(Bundle { plan, member, ca, pair, backup_key, revoked, common, follower })
     }
 }
 

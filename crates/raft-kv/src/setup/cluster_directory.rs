@@ -5,15 +5,20 @@ use std::path::{Path, PathBuf};
 
 use archive::Keys;
 use serde_json::Value;
+use server::parsers::Revocations;
 use whole_files::Part;
 
 use super::bundle::Bundle;
 use super::files::{self, Files, Readers, cannot_write};
+use super::given_settings::{self, COMMON, COMMON_TEMPLATE};
 use super::plan::Plan;
-use super::settings;
-use crate::cert::{Authority, DAYS, Pair, Subject};
+use super::settings::{self, REVOKED};
+use super::{issued, programs};
+use crate::cert::{Authority, DAYS, Pair, Subject, revocation_list};
 
 const PLAN: &str = "cluster.json";
+/// The file in the administrator's folder from which `status` knows the revocations.
+const SUMMARY: &str = "revoked.txt";
 const RENEWAL_DAYS: i64 = 180;
 
 /// The directory of one cluster. All files are computed before the first one is written.
@@ -49,16 +54,20 @@ impl ClusterDirectory {
         plan.ok_or_else(|| format!("{} is corrupt; put your stored copy back", path.display()))
     }
 
-    /// Creates the directory with a new CA, completely or not at all. Returns a report.
-    pub fn create(&self, mut plan: Plan) -> Result<String, String> {
+    /// Creates the directory, completely or not at all, and returns a report. It begins with the
+    /// `first` files, and gets a new CA unless they have one.
+    pub fn create(&self, mut plan: Plan, first: Files) -> Result<String, String> {
         if fs::read_dir(&self.dir).is_ok_and(|mut entries| entries.next().is_some()) {
             return Err(format!("{} is not empty; choose another --dir", self.dir.display()));
         }
         let (ca, failed) = (Authority::generate()?, |error| cannot_write(&self.dir, &error));
-        plan.token = server::identity::hex_digest(ca.certificate.as_bytes());
+        if plan.token.is_empty() {
+            plan.token = server::identity::hex_digest(ca.certificate.as_bytes());
+        }
         let part = Part::directory(&self.dir, 0o700).map_err(failed)?;
         let new = ClusterDirectory { dir: part.contents() };
         new.write(vec![("ca.crt".into(), ca.certificate), ("ca.key".into(), ca.key)])?;
+        new.write(first)?;
         let written = new.write(new.all_files(&plan, Renewal::Never)?)?;
         part.publish().map_err(failed)?;
         Ok(self.report(&written))
@@ -66,7 +75,32 @@ impl ClusterDirectory {
 
     /// Makes all files match the plan. Returns a report.
     pub fn update(&self, plan: &Plan, renewal: Renewal) -> Result<String, String> {
-        Ok(self.report(&self.write(self.all_files(plan, renewal)?)?))
+        let wanted = self.all_files(plan, renewal)?;
+        issued::record(self)?;
+        Ok(self.report(&self.write(wanted)?))
+    }
+
+    /// Returns the directories of the other clusters of a pair.
+    pub fn partners(&self, plan: &Plan) -> Vec<ClusterDirectory> {
+        plan.partners.iter().map(|it| ClusterDirectory { dir: self.dir.join(it) }).collect()
+    }
+
+    /// Returns the text of the revocation lists, and their content.
+    pub fn revocations(&self) -> Result<(String, Revocations), String> {
+        let path = self.dir.join(REVOKED);
+        let text = files::read_if_present(&path)?.map_or_else(|| revocation_list(&[]), Ok)?;
+        let lists = Revocations::parse(text.as_bytes()).map_err(|why| {
+            format!("cannot use {}: {why}; put your stored copy back", path.display())
+        })?;
+        Ok((text, lists))
+    }
+
+    /// Returns the names in the directory with this beginning and end, without them.
+    pub fn names(&self, prefix: &str, suffix: &str) -> Vec<String> {
+        let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
+        let entries = entries.filter(|it| it.path().is_dir() == suffix.is_empty());
+        let inside = |name: &str| Some(name.strip_prefix(prefix)?.strip_suffix(suffix)?.to_owned());
+        entries.filter_map(|it| inside(&it.file_name().to_string_lossy())).collect()
     }
 
     /// Writes the files that differ, and returns their paths. All paths are relative.
@@ -101,25 +135,37 @@ impl ClusterDirectory {
         Ok(certificate)
     }
 
-    /// Returns a user's certificate and key, which are new unless the directory has them.
-    pub fn client_pair(&self, user: &str, renewal: Renewal) -> Result<Pair, String> {
-        let (subject, folder) = (Subject::client(user)?, self.dir.join(folder_of(user)));
+    /// Returns the certificate and the key in a user's folder.
+    pub fn present_pair(&self, user: &str) -> Result<Option<Pair>, String> {
+        let folder = self.dir.join(folder_of(user));
         let certificate = files::read_if_present(&folder.join("client.crt"))?;
         let present = certificate.zip(files::read_if_present(&folder.join("client.key"))?);
-        self.pair(present.map(|(certificate, key)| Pair { certificate, key }), &subject, renewal)
+        Ok(present.map(|(certificate, key)| Pair { certificate, key }))
+    }
+
+    /// Returns a user's certificate and key, which are new unless the directory has them.
+    pub fn client_pair(&self, user: &str, renewal: Renewal) -> Result<Pair, String> {
+        self.pair(self.present_pair(user)?, &Subject::client(user)?, renewal)
     }
 
     /// Returns the files of a user's folder.
     pub fn client_files(&self, plan: &Plan, user: &str, renewal: Renewal) -> Result<Files, String> {
         let (pair, folder) = (self.client_pair(user, renewal)?, folder_of(user));
-        let backup_url = plan.backup_url.as_deref().filter(|_| user == "root");
-        let variables = settings::of_client(&plan.endpoints(), "client", backup_url)?;
-        Ok(vec![
+        let variables = if user == "root" {
+            let of_client =
+                settings::of_client(&plan.endpoints(), "client", plan.backup_url.as_deref())?;
+            format!("{of_client}export {}=\"$raft_kv_folder/{SUMMARY}\"\n", cli::REVOKED_FILE)
+        } else {
+            settings::of_client(&plan.endpoints_of_applications(), "client", None)?
+        };
+        let mut all = vec![
             (folder.join("ca.crt"), self.ca()?),
             (folder.join("client.key"), pair.key),
             (folder.join("client.crt"), pair.certificate),
             (folder.join("client.env"), variables),
-        ])
+        ];
+        all.extend(programs::refreshed(&self.dir, plan, user)?);
+        Ok(all)
     }
 
     fn all_files(&self, plan: &Plan, renewal: Renewal) -> Result<Files, String> {
@@ -129,21 +175,36 @@ impl ClusterDirectory {
             all.push((folder_of("root").join("backup.key"), key.clone()));
             all.push(("backup.key".into(), key.clone()));
         }
-        for entry in fs::read_dir(&self.dir).into_iter().flatten().flatten() {
-            let name = entry.file_name().to_string_lossy().into_owned();
-            if let Some(user) = name.strip_prefix("app-").filter(|_| entry.path().is_dir()) {
-                all.extend(self.client_files(plan, user, renewal)?);
-            }
+        let ((revoked, lists), path) = (self.revocations()?, self.dir.join(COMMON));
+        let given = files::read_if_present(&path)?.unwrap_or_else(|| COMMON_TEMPLATE.to_owned());
+        let common =
+            given_settings::common(&given).map_err(|why| format!("{} {why}", path.display()))?;
+        all.push((folder_of("root").join(SUMMARY), format!("{}\n", lists.summary())));
+        all.extend([(REVOKED.into(), revoked.clone()), (COMMON.into(), given)]);
+        for user in self.names("app-", "") {
+            all.extend(self.client_files(plan, &user, renewal)?);
         }
         for member in &plan.members {
             let name = PathBuf::from(format!("{}.bundle", member.name));
-            let present = self.bundle(&name, plan)?.filter(|it| it.member.host == member.host);
+            // A machine that takes the name and the address of a lost one must not share its key.
+            let present = self.bundle(&name, plan)?.filter(|it| {
+                it.member.host == member.host && it.member.replaces.len() >= member.replaces.len()
+            });
+            let follower = present.as_ref().and_then(|it| it.follower.clone());
+            let follows = follower.is_some() || !plan.partners.is_empty();
+            let pair =
+                present.filter(|it| it.plan.shared_names == plan.shared_names).map(|it| it.pair);
             let bundle = Bundle {
                 plan: plan.clone(),
                 member: member.clone(),
                 ca: self.ca()?,
-                pair: self.pair(present.map(|it| it.pair), &member.subject()?, renewal)?,
+                pair: self.pair(pair, &member.subject(&plan.shared_names)?, renewal)?,
                 backup_key: backup_key.clone(),
+                revoked: Some(revoked.clone()),
+                common: common.clone(),
+                follower: follows
+                    .then(|| self.pair(follower, &Subject::root(), renewal))
+                    .transpose()?,
             };
             all.push((name, bundle.encode()));
         }

@@ -95,6 +95,14 @@ fn write_within<'a>(
     part.publish()
 }
 
+/// Returns PEM text with the sections of another one that it lacks.
+pub fn with_sections_of(text: &str, other: &str) -> String {
+    let sections =
+        other.split("-----BEGIN ").skip(1).map(|it| format!("-----BEGIN {}\n", it.trim_end()));
+    let own = format!("{}\n", text.trim_end());
+    sections.filter(|it| !own.contains(it)).fold(own.clone(), |all, it| all + &it)
+}
+
 pub fn cannot_write(path: &Path, error: &io::Error) -> String {
     format!("cannot write {}: {error}", path.display())
 }

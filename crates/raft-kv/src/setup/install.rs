@@ -5,23 +5,22 @@ use std::net::{TcpListener, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 
 use archive::Archive;
-use server::DataDir;
+use server::parsers::Revocations;
+use server::{DataDir, RestoreTarget};
+use snapshot::HashCheck;
 use tempfile::NamedTempFile;
 
 use super::bundle::Bundle;
 use super::files::{self, Files, Readers, cannot_write};
 use super::machine::Machine;
+use super::settings::{self, REVOKED};
 use super::start::{Intent, Start, first_state, target_flags};
-use super::{plan, readiness, settings};
-use crate::restore::{Interrupt, write_directory};
+use super::{given_settings, plan, readiness};
+use crate::restore::{CheckedTarget, Interrupt, write_directory};
+use crate::snapshots::read_dataset;
 
 /// The installed file that identifies the cluster.
-const TOKEN: &str = "cluster-token";
-/// Variables with which the operator's settings would describe another member.
-const RESERVED: [&str; 5] =
-    ["ETCD_NAME", "ETCD_DATA_DIR", "ETCD_INITIAL_CLUSTER", "ETCD_JOIN", "ETCD_CONFIG_FILE"];
-/// Variables that only the bundle may set, because a restore on a new machine has no other source.
-const BACKUP: [&str; 2] = ["ETCD_BACKUP_URL", "ETCD_BACKUP_KEY_FILE"];
+pub const TOKEN: &str = "cluster-token";
 
 /// The arguments of `setup install`.
 #[derive(Debug, clap::Args)]
@@ -49,6 +48,9 @@ pub struct Options {
     /// Restore from this archive history, as `backup list` names it
     #[arg(long, value_name = "NAME", requires = "restore")]
     history: Option<String>,
+    /// Restore a snapshot of etcd or Raft-KV on this member, which the others can then join
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["new", "restore"])]
+    snapshot: Option<PathBuf>,
     /// Install below this directory for the present user, and start no service
     #[arg(long, value_name = "DIR")]
     root: Option<PathBuf>,
@@ -91,7 +93,7 @@ pub fn check_backup(url: &str, must_be_unused: bool) -> Result<(), String> {
 
 impl Options {
     fn intent(&self) -> Intent {
-        match (self.new, self.restore) {
+        match (self.new, self.restore || self.snapshot.is_some()) {
             (true, _) => Intent::Found,
             (_, true) => Intent::Restore,
             _ => Intent::Join,
@@ -103,7 +105,7 @@ impl Installation<'_> {
     fn run(&self) -> Result<String, String> {
         let Installation { options, bundle, machine, .. } = self;
         let is_installed = self.check_identity()?;
-        self.check_addresses(!is_installed || options.restore)?;
+        self.check_addresses(!is_installed || options.intent() == Intent::Restore)?;
         self.check_backup_keys()?;
         let mut wanted = self.files()?;
         let drop_in = machine.drop_in(bundle.plan.backup_directory()?.as_deref())?;
@@ -129,8 +131,10 @@ impl Installation<'_> {
         if matches!(start, Start::Resume) && !is_installed {
             self.own_data_dir()?;
         }
-        let outcome = self.prepare_data(&start)?;
+        let may_found =
+            bundle.member.is_founder && matches!(start, Start::Found(_) | Start::Resume);
         wanted.extend(self.request_to_join(&start)?);
+        let outcome = self.prepare_data(start)?;
         files::write(&wanted, machine.readers())?;
         files::write(drop_in.as_slice(), Readers::All)?;
         let (name, folder) = (&bundle.member.name, machine.folder.display());
@@ -145,8 +149,6 @@ impl Installation<'_> {
             ));
         }
         machine.start()?;
-        let may_found =
-            bundle.member.is_founder && matches!(start, Start::Found(_) | Start::Resume);
         readiness::wait(machine, bundle, may_found)
     }
 
@@ -162,32 +164,31 @@ impl Installation<'_> {
                 self.machine.data_dir.display()
             ));
         }
-        let overrides = settings::parse(&self.overrides);
-        let conflict = overrides.iter().find(|(name, value)| {
-            let is_address = name.ends_with("_PEER_URLS") || name.ends_with("_CLIENT_URLS");
-            RESERVED.contains(name) || (is_address && value.contains("http://"))
-        });
-        if let Some((name, _)) = conflict {
-            return Err(format!(
-                "{} sets {name}, which would override the bundle; remove the settings of the \
-                 earlier member from it",
-                self.machine.overrides.display()
-            ));
-        }
-        if let Some((name, _)) = overrides.iter().find(|(name, _)| BACKUP.contains(name)) {
-            return Err(format!(
-                "{} sets {name}, but a restore reads the bundle's backup. Give the URL in use to \
-                 `raft-kv setup cluster --force`, with its keys in backup.key beside cluster.json. \
-                 Then remove that line, and install the new bundle",
-                self.machine.overrides.display()
-            ));
-        }
+        given_settings::check_overrides(&self.overrides, self.bundle.has_revocations())
+            .map_err(|why| format!("{} {why}", self.machine.overrides.display()))?;
+        self.check_revocations()?;
         if !self.bundle.pair.is_valid_in(0) {
             return Err("the bundle's certificate is not valid now; check this machine's clock, \
                         or run `raft-kv setup renew`"
                 .to_owned());
         }
         Ok(token.is_some())
+    }
+
+    /// Refuses an earlier bundle, which would make revoked certificates valid again.
+    fn check_revocations(&self) -> Result<(), String> {
+        let path = self.machine.folder.join(REVOKED);
+        let parse = |text: Option<&str>| Revocations::parse(text?.as_bytes()).ok();
+        let installed = parse(files::read_if_present(&path)?.as_deref()).unwrap_or_default();
+        let wanted = parse(self.bundle.revoked.as_deref()).unwrap_or_default();
+        if installed.serials().all(|it| wanted.has(it)) {
+            return Ok(());
+        }
+        Err(format!(
+            "the bundle lacks revocations that are installed; use the latest one, or move {} away \
+             to undo them",
+            path.display()
+        ))
     }
 
     fn check_addresses(&self, needs_free_ports: bool) -> Result<(), String> {
@@ -247,6 +248,13 @@ impl Installation<'_> {
             (folder.join("client.env"), settings::of_client(&local, "member", None)?),
         ];
         all.extend(bundle.backup_key.clone().map(|key| (folder.join("backup.key"), key)));
+        all.extend(bundle.revoked.clone().map(|lists| (folder.join(REVOKED), lists)));
+        if let Some(pair) = bundle.follower.clone() {
+            all.extend([
+                (folder.join("follow.key"), pair.key),
+                (folder.join("follow.crt"), pair.certificate),
+            ]);
+        }
         all.push((folder.join("member.env"), self.settings.clone()));
         Ok(all)
     }
@@ -277,7 +285,7 @@ impl Installation<'_> {
 
     /// Writes the data directory, if the member begins with data. Returns the end of the report's
     /// sentence.
-    fn prepare_data(&self, start: &Start) -> Result<&'static str, String> {
+    fn prepare_data(&self, start: Start) -> Result<&'static str, String> {
         match start {
             Start::Resume => Ok("keeps its data"),
             Start::Join(_) => {
@@ -288,12 +296,15 @@ impl Installation<'_> {
             }
             Start::Found(target) => {
                 self.own_data_dir()?;
-                write_directory(target, first_state(), &Interrupt::catch()?)?;
+                write_directory(&target, first_state(), &Interrupt::catch()?)?;
                 Ok("founds an empty cluster with authentication enabled")
             }
-            Start::Restore => {
-                self.restore()?;
-                Ok("has the restored data, so install the other members without --restore")
+            Start::Restore(target) => {
+                match &self.options.snapshot {
+                    Some(file) => self.restore_snapshot(file, *target)?,
+                    None => self.restore()?,
+                }
+                Ok("has the restored data, so let the other members join it with a plain install")
             }
         }
     }
@@ -316,6 +327,19 @@ impl Installation<'_> {
         files::create_directory(path, Readers::Owner)
             .and_then(|()| self.machine.give_to_service(&path.canonicalize()?))
             .map_err(|error| cannot_write(path, &error))
+    }
+
+    fn restore_snapshot(&self, file: &Path, target: RestoreTarget) -> Result<(), String> {
+        let (mut dataset, time) = read_dataset(file, HashCheck::Required, target.data_dir())?;
+        if !dataset.auth.is_enabled() {
+            cli::print_error(
+                "The snapshot has no authentication, so the cluster gets the users of a new one. Run \
+                 `raft-kv setup app` for each application.",
+            );
+            dataset.auth = first_state().auth;
+        }
+        self.own_data_dir()?;
+        CheckedTarget::bumped(target).write(dataset, &time, Ok(0))
     }
 
     fn restore(&self) -> Result<(), String> {

@@ -11,8 +11,9 @@ const SERVICE: &str = "raft-kv";
 const DROP_IN: &str = "/etc/systemd/system/raft-kv.service.d/10-setup.conf";
 /// The directory of the link that enables the unit.
 const WANTS: &str = "/etc/systemd/system/multi-user.target.wants";
-/// Directories that the unit hides, or that are lost together with the member.
-const NO_ARCHIVE: [&str; 6] = ["/home", "/root", "/run", "/tmp", "/var/tmp", "/var/lib/raft-kv"];
+/// Directories that the unit hides or protects, or that are lost together with the member.
+const NO_ARCHIVE: [&str; 9] =
+    ["/boot", "/etc", "/usr", "/home", "/root", "/run", "/tmp", "/var/tmp", "/var/lib/raft-kv"];
 
 /// The target of an installation.
 pub struct Machine {
@@ -77,16 +78,14 @@ impl Machine {
         let mut text = include_str!("drop-in.conf").to_owned();
         if let Some(archive) = archive {
             let path = archive.display().to_string();
-            if NO_ARCHIVE.iter().any(|it| archive.starts_with(it))
-                || path.contains(|it: char| it.is_control() || "\"\\".contains(it))
-            {
+            if NO_ARCHIVE.iter().any(|it| archive.starts_with(it)) {
                 return Err(format!(
                     "the service cannot keep a backup in {path}; run `raft-kv setup cluster \
                      --force` with a shared directory such as /mnt/backup/raft-kv"
                 ));
             }
-            // With the dash, a missing mount stops only the backup, and not the member.
-            text += &format!("ReadWritePaths=\"-{}\"\n", path.replace('%', "%%"));
+            // Not `ReadWritePaths=`, whose mount systemd would need at each start of the member.
+            text += "ProtectSystem=full\n";
         }
         Ok(Some((DROP_IN.into(), text)))
     }

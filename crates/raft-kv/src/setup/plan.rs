@@ -21,6 +21,10 @@ pub struct Plan {
     pub backup_url: Option<String>,
     /// Lines with the `AWS_*` variables of the members.
     pub backup_credentials: String,
+    /// Further hosts in the certificates of all members, such as a name that moves in a failover.
+    pub shared_names: Vec<String>,
+    /// The directories of the clusters that follow this one, or that it follows, from its own.
+    pub partners: Vec<String>,
 }
 
 /// A member's name and address.
@@ -49,12 +53,15 @@ impl Plan {
             members,
             backup_url: backup_url.map(location).transpose()?.map(|it| it.to_string()),
             backup_credentials,
+            shared_names: Vec::new(),
+            partners: Vec::new(),
         };
         plan.check_members()?;
         Ok(plan)
     }
 
-    /// Returns this cluster with the backup of `wanted`, and only with its members.
+    /// Returns this cluster with the backup of `wanted`, and only with its members. The shared names
+    /// stay unless it has any.
     pub fn changed_to(&self, wanted: Plan) -> Result<Plan, String> {
         let is_in = |all: &[Member], one: &Member| all.iter().any(|it| it.entry() == one.entry());
         if let Some(new) = wanted.members.iter().find(|it| !is_in(&self.members, it)) {
@@ -66,7 +73,10 @@ impl Plan {
         }
         let mut members = self.members.clone();
         members.retain(|it| is_in(&wanted.members, it));
-        Ok(Plan { token: self.token.clone(), founders: self.founders.clone(), members, ..wanted })
+        let Plan { backup_url, backup_credentials, shared_names, .. } = wanted;
+        let shared_names =
+            if shared_names.is_empty() { self.shared_names.clone() } else { shared_names };
+        Ok(Plan { members, backup_url, backup_credentials, shared_names, ..self.clone() })
     }
 
     /// Adds a member, unless an earlier run with the same arguments has done so.
@@ -106,6 +116,31 @@ impl Plan {
         Vec::from_iter(self.members.iter().map(Member::client_url)).join(",")
     }
 
+    /// Returns the endpoints for applications, which are the first shared name if there is one.
+    pub fn endpoints_of_applications(&self) -> String {
+        match (self.shared_names.first(), self.members.first()) {
+            (Some(name), Some(member)) if !name.starts_with('*') => url(name, member.port),
+            _ => self.endpoints(),
+        }
+    }
+
+    /// Fails unless this cluster can be the standby of another.
+    pub fn check_beside(&self, primary: &Plan) -> Result<(), String> {
+        if self.backup_url.is_some() && self.backup_url == primary.backup_url {
+            return Err(
+                "the primary has that archive; give the standby its own --backup-url".into()
+            );
+        }
+        let is_taken = |own: &&Member| primary.members.iter().any(|it| it.is_at_address_of(own));
+        match self.members.iter().find(is_taken) {
+            Some(own) => Err(format!(
+                "the primary has a member at the address of {}; choose another one",
+                own.name
+            )),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the directory of the archive, if there is one and it is not a bucket.
     pub fn backup_directory(&self) -> Result<Option<PathBuf>, String> {
         let url = self.backup_url.as_deref().filter(|url| url.starts_with("file:"));
@@ -120,6 +155,8 @@ impl Plan {
             "members": members,
             "backup_url": self.backup_url,
             "backup_credentials": self.backup_credentials,
+            "shared_names": self.shared_names,
+            "partners": self.partners,
         })
     }
 
@@ -131,6 +168,8 @@ impl Plan {
             members: members.collect::<Option<_>>()?,
             backup_url: text(value.get("backup_url")?),
             backup_credentials: text(&value["backup_credentials"])?,
+            shared_names: texts(&value["shared_names"]),
+            partners: texts(&value["partners"]),
         })
     }
 
@@ -139,7 +178,7 @@ impl Plan {
             for first in &self.members[..n] {
                 let fault = if first.name.eq_ignore_ascii_case(&second.name) {
                     "have the same name; choose another one"
-                } else if first.host == second.host && first.port.abs_diff(second.port) < 2 {
+                } else if first.is_at_address_of(second) {
                     "would listen at the same address; choose another one"
                 } else if first.is_loopback() != second.is_loopback() {
                     "cannot reach each other; replace the loopback address"
@@ -173,8 +212,9 @@ impl Member {
         Ok(Member { name, host, port, is_founder: true, replaces: Vec::new() })
     }
 
-    pub fn subject(&self) -> Result<Subject, String> {
-        Subject::member(&format!("{}={}", self.name, self.host))
+    pub fn subject(&self, shared_names: &[String]) -> Result<Subject, String> {
+        let hosts = [std::slice::from_ref(&self.host), shared_names].concat();
+        Subject::member(&format!("{}={}", self.name, hosts.join(",")))
     }
 
     /// Returns the member's part of `--initial-cluster`.
@@ -202,6 +242,10 @@ impl Member {
             // A machine often resolves its own name to a loopback address.
             _ => vec!["0.0.0.0"],
         }
+    }
+
+    fn is_at_address_of(&self, other: &Member) -> bool {
+        self.host == other.host && self.port.abs_diff(other.port) < 2
     }
 
     fn has_other_family_than(&self, other: &Member) -> bool {
@@ -238,6 +282,11 @@ pub fn location(url: &str) -> Result<Location, String> {
 
 pub fn text(value: &Value) -> Option<String> {
     value.as_str().map(str::to_owned)
+}
+
+/// Reads a list that release 0.3.0 does not write.
+fn texts(value: &Value) -> Vec<String> {
+    value.as_array().into_iter().flatten().filter_map(text).collect()
 }
 
 pub fn url(host: &str, port: u16) -> String {

@@ -54,7 +54,7 @@ pub fn has_had_leader(status: &StatusResponse) -> bool {
 }
 
 /// Connects once. A client would retry until its timeout, and report the cause only as text.
-pub fn connect(bundle: &Bundle, url: &str) -> Result<(), ProbeError> {
+fn connect(bundle: &Bundle, url: &str) -> Result<(), ProbeError> {
     let options = bundle::options(&bundle.ca, &bundle.pair).connect_timeout(TIMEOUT);
     let failure = block_on(async {
         let endpoint = Endpoint::new(url, &options).map_err(|error| error.to_string())?;

@@ -6,6 +6,11 @@ use super::bundle::Bundle;
 use super::plan::url;
 use crate::cert::MEMBER_CN;
 
+/// The file of the revocation lists, in the administrator's directory and on a member.
+pub const REVOKED: &str = "revoked.crl";
+/// The line of `member.env` after which the settings for all members follow.
+pub const COMMON_HEADING: &str = "# From settings.env:\n";
+
 /// Returns the settings of a member whose keys are in `folder`.
 ///
 /// They have `--join` and no `--initial-cluster`, so that members that lose their disks never found
@@ -49,7 +54,22 @@ pub fn of_member(bundle: &Bundle, folder: &Path, data_dir: &Path) -> Result<Stri
         let key = file("backup.key");
         text += &assignments("ETCD_BACKUP_", &[("URL", url.as_str()), ("KEY_FILE", key.as_str())])?;
     }
-    Ok(text + bundle.plan.backup_credentials.as_str())
+    if bundle.revoked.is_some() {
+        let list = file(REVOKED);
+        text += &assignments("ETCD_", &[("CLIENT_CRL_FILE", &list), ("PEER_CRL_FILE", &list)])?;
+    }
+    if bundle.follower.is_some() {
+        let [ca, certificate, key] = ["ca.crt", "follow.crt", "follow.key"].map(file);
+        text += &assignments(
+            "ETCD_FOLLOW_",
+            &[("CACERT", &ca), ("CERT", &certificate), ("KEY", &key)],
+        )?;
+    }
+    text += &bundle.plan.backup_credentials;
+    if !bundle.common.is_empty() {
+        text = text + COMMON_HEADING + &bundle.common;
+    }
+    Ok(text)
 }
 
 /// Returns the settings of a client whose `STEM.crt` and `STEM.key` are beside them.
@@ -97,6 +117,7 @@ pub fn parse(text: &str) -> Vec<(&str, &str)> {
         let (name, value) = line.split_once('=').unwrap_or((line, ""));
         let value = value.trim();
         let inside = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
+        let name = name.strip_prefix("export ").unwrap_or(name);
         variables.push((name.trim(), inside('\'').or(inside('"')).unwrap_or(value)));
     }
     variables

@@ -58,6 +58,13 @@ impl Shared {
         (part.space, part.settings) = (Some(space), self.common_settings());
         let certificates = self.setup.keys.certificates().into_iter();
         part.expiring = certificates.filter(|it| needs_renewal(&it.1)).map(certificate).collect();
+        let of_clients = self.setup.keys.of_clients().into_iter().filter(needs_renewal);
+        part.expiring_clients = of_clients.map(|it| certificate(("", it))).collect();
+        // The clients of etcd get new certificates during their move.
+        if self.follower.link().responding().is_some_and(|it| it.kind != follow::Kind::Etcd) {
+            let refusal = self.setup.keys.refusal_of_source_clients();
+            refusal.unwrap_or_default().clone_into(&mut part.refusal_of_source_clients);
+        }
         part.supported_level = FeatureLevel::LATEST.0;
         part
     }
@@ -88,6 +95,7 @@ impl Shared {
             ("max-txn-ops", config.txn_ops_max.to_string()),
             ("client-cert-auth", config.auth.uses_certificates.to_string()),
         ];
+        settings.extend(self.security_settings());
         if let Some(backup) = &config.backup {
             let key = self.setup.keys.backup.current_id();
             settings.extend([
@@ -105,5 +113,19 @@ impl Shared {
             setting
         };
         settings.into_iter().map(setting).collect()
+    }
+
+    /// Lists the settings with which one member could admit a client that the others refuse.
+    fn security_settings(&self) -> Vec<(&'static str, String)> {
+        let (keys, mut settings) = (&self.setup.keys, self.config.security.clone());
+        for (side, flags) in [
+            (&keys.client_tls, ["trusted-ca-file", "client-crl-file"]),
+            (&keys.peer_tls, ["peer-trusted-ca-file", "peer-crl-file"]),
+        ] {
+            let none = || ["none", "none"].map(str::to_owned);
+            let values = side.as_ref().map_or_else(none, |it| it.describe_trust());
+            settings.extend(flags.into_iter().zip(values));
+        }
+        settings
     }
 }

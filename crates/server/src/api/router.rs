@@ -118,7 +118,14 @@ fn route_while_following(
     let serves_logins = || {
         service.follower.link().is_lost() || service.follower.link().lag(service).is_source_fenced
     };
-    if relays && (matches!(scope, Data | Source) || scope == Login && !serves_logins()) {
+    let is_relayed = match scope {
+        Data => true,
+        Source | Login if state.cluster.following.keeps_users() => false,
+        Source => true,
+        Login => !serves_logins(),
+        _ => false,
+    };
+    if relays && is_relayed {
         // The source decides about the call. The user counts for its rates, its shares and the audit log
         // here. The source's half of a joined token may outlive this cluster's, which a refusal renews.
         let has_own_token = caller.token().is_some_and(|it| it.contains(&TOKEN_SEPARATOR));

@@ -4,6 +4,7 @@
 use crate::base::urls::Url;
 use raft::NodeId;
 use sha1::{Digest, Sha1};
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// The id of a member or a cluster; displayed in hexadecimal without leading zeros.
@@ -54,6 +55,15 @@ pub fn cluster_id(members: impl IntoIterator<Item = Id>) -> Id {
 /// Returns the SHA-1 of some bytes, in hexadecimal.
 pub fn hex_digest(bytes: &[u8]) -> String {
     Sha1::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Describes a set by its size and a short digest, such as `2 revoked (1f0c9a3e)`, or as `none`.
+pub fn summary(items: impl Iterator<Item = Vec<u8>>, word: &str) -> String {
+    let digests = BTreeSet::from_iter(items.map(|it| hex_digest(&it)));
+    match digests.len() {
+        0 => "none".to_owned(),
+        len => format!("{len} {word} ({:.8})", hex_digest(String::from_iter(digests).as_bytes())),
+    }
 }
 
 fn first_eight(hash: Sha1) -> Id {

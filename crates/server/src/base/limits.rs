@@ -575,7 +575,12 @@ pub const KEY_FILE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub const KEY_FILE_BYTES_MAX: u64 = 16 << 20;
 /// Time before a certificate's expiry from which the log warns, at most a fifth of its lifetime.
 pub const CERTIFICATE_WARNING_TIME: Duration = Duration::from_secs(30 * 24 * 3600);
-/// Interval of those warnings.
+/// The lifetime from which the expiry of a connected client's certificate is announced. Tools that
+/// renew certificates issue them for 90 days or less.
+pub const CLIENT_CERTIFICATE_LIFETIME_MIN: Duration = Duration::from_secs(100 * 24 * 3600);
+/// Maximum number of such certificates that a member reports.
+pub const EXPIRING_CLIENTS_MAX: usize = 16;
+/// Interval of the warnings about a member's own certificates.
 pub const CERTIFICATE_WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Maximum length of a password: bcrypt reads no more.

@@ -19,6 +19,8 @@ const LOCK: &str = "LOCK";
 /// The entries that a directory may have and still count as empty. A new file system has the first,
 /// a member that could not join leaves the second, and one that is being wiped may leave the third.
 const HARMLESS: [&str; 3] = ["lost+found", LOCK, wal::RESERVE_NAME];
+/// The beginning of a name for the earlier `member/`, so that it can stay on a disk of its own.
+const SET_ASIDE: &str = "member.old";
 
 /// Gives a path and everything below it to their final owner.
 type Give<'a> = &'a dyn Fn(&Path) -> io::Result<()>;
@@ -147,9 +149,11 @@ fn check_empty(path: &Path, unfinished: &[PathBuf]) -> io::Result<()> {
         let is_guard = (name == FOLDER || name == GUARD) && is_own_text(&entry);
         // The links to unfinished files lead nowhere yet.
         let is_unfinished = unfinished.iter().any(|part| entry == *part || !entry.exists());
+        let is_harmless = HARMLESS.iter().any(|it| name == *it)
+            || name.as_encoded_bytes().starts_with(SET_ASIDE.as_bytes());
         if name == FOLDER && entry.is_dir() {
             check_empty(&entry, unfinished)?;
-        } else if !is_guard && !is_unfinished && !HARMLESS.iter().any(|it| name == *it) {
+        } else if !is_guard && !is_unfinished && !is_harmless {
             return Err(io::Error::other(format!(
                 "the directory is not empty (it has {name:?}); move it away, or choose another \
                  --data-dir"

@@ -60,7 +60,20 @@ impl KeyMaterial {
     /// Returns each certificate in use, with its flag.
     pub fn certificates(&self) -> Vec<(&'static str, Certificate)> {
         let own = self.client_tls.iter().chain(&self.peer_tls).flat_map(|side| side.certificates());
-        own.chain(self.source.iter().flat_map(|it| it.current().certificates.clone())).collect()
+        own.chain(self.source.iter().flat_map(|it| it.current().expiring.certificates.clone()))
+            .collect()
+    }
+
+    /// Returns the long-lived certificates of connected clients that expire first.
+    pub fn of_clients(&self) -> Vec<Certificate> {
+        self.client_tls.as_ref().map(|it| it.connected()).unwrap_or_default()
+    }
+
+    /// Returns the reason why the client port would refuse the clients of a source. This member is
+    /// such a client, so its own credentials stand for theirs.
+    pub fn refusal_of_source_clients(&self) -> Option<&'static str> {
+        let source = self.source.as_ref().map(|it| it.current());
+        self.client_tls.as_ref()?.refusal_of(source.as_ref().map_or(&[], |it| &it.chain))
     }
 
     /// Returns a warning if a client's certificate is enough to act as a member.

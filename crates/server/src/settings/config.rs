@@ -1,5 +1,6 @@
 //! The settings of a member: flags with their meaning, units and bounds.
 
+use crate::base::identity::summary;
 use crate::base::limits::{
     CLIENT_PING_INTERVAL_MIN, ELECTION_MILLIS_MAX, HEARTBEATS_PER_ELECTION_MIN,
     NETWORK_THREADS_MAX, PROGRESS_INTERVAL_MIN, REQUEST_BYTES_MAX, SCRUB_INTERVAL,
@@ -92,6 +93,8 @@ pub struct Config {
     /// The detail of metrics, and the thresholds of slow requests.
     pub(crate) monitoring: MonitoringConfig,
     pub(crate) audit: Option<AuditConfig>,
+    /// The flags that concern security, with values that members compare and any user may see.
+    pub(crate) security: Vec<(&'static str, String)>,
 }
 
 impl Config {
@@ -110,7 +113,6 @@ impl Config {
     pub fn new(given: &Flags) -> Result<Config, ConfigError> {
         let name = member_name(given)?;
         let (heartbeat, election) = intervals(given)?;
-        let data_dir = Config::data_dir_of(given);
         let mut warnings = Vec::new();
         let bootstrap = Bootstrap::of_flags(given, &name)?;
         let peer_tls = tls(given, Side::Peers, &mut warnings)?;
@@ -121,7 +123,7 @@ impl Config {
         let advertise_client_urls = advertise_client_urls(given)?;
         let client_tls = tls(given, Side::Clients, &mut warnings)?;
         Ok(Config {
-            data_dir,
+            data_dir: Config::data_dir_of(given),
             backup: backup_config(
                 given,
                 (&Config::data_dir_of(given), memory.limit),
@@ -163,6 +165,7 @@ impl Config {
             network_threads,
             log: log_config(given)?,
             audit: AuditConfig::of_flags(given)?,
+            security: security_flags(given),
             monitoring: MonitoringConfig::of_flags(given),
             name,
         })
@@ -305,6 +308,25 @@ fn log_config(given: &Flags) -> Result<LogConfig, ConfigError> {
 fn file_of_url(url: &str) -> Option<&str> {
     let rest = url.strip_prefix("file://")?;
     Some(rest.strip_prefix("localhost").unwrap_or(rest)).filter(|path| path.starts_with('/'))
+}
+
+/// Describes the flags that concern security, without paths or names.
+fn security_flags(given: &Flags) -> Vec<(&'static str, String)> {
+    let is_set = |flag: &'static str| {
+        (flag, if given.value(flag).is_empty() { "none" } else { "set" }.to_owned())
+    };
+    let is_on = |flag: &'static str| (flag, given.is_on(flag).to_string());
+    let names = |flag: &'static str| {
+        let names = given.value(flag).split(',').map(str::trim).filter(|it| !it.is_empty());
+        (flag, summary(names.map(Vec::from), "allowed"))
+    };
+    let mut all = Vec::from(["audit-log", "follow-cert", "follow-user"].map(is_set));
+    all.extend(["audit-log-reads", "peer-client-cert-auth"].map(is_on));
+    all.extend(
+        ["client-cert-allowed-cn", "client-cert-allowed-hostname", "peer-cert-allowed-cn"]
+            .map(names),
+    );
+    all
 }
 
 #[cfg(test)]

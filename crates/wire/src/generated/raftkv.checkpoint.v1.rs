@@ -408,6 +408,9 @@ pub struct Following {
     /// The clusters that have followed this one since it became primary.
     #[prost(message, repeated, tag = "29")]
     pub standbys: ::prost::alloc::vec::Vec<KnownStandby>,
+    /// The users are this standby's own, because its source has no authentication.
+    #[prost(bool, tag = "30")]
+    pub keeps_users: bool,
 }
 /// Nested message and enum types in `Following`.
 pub mod following {

@@ -452,6 +452,10 @@ pub struct CopiedSettings {
     /// The source's compacted revision, or 0.
     #[prost(int64, tag = "4")]
     pub compacted: i64,
+    /// From feature level 20: the source has no authentication, so this cluster
+    /// keeps its own users until an entry has others.
+    #[prost(bool, tag = "5")]
+    pub keeps_users: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SettingsUpdate {

@@ -9,9 +9,13 @@ import { nameText } from "../../ui/text.js";
 import { meter, muted, problem, stat } from "../../ui/widgets.js";
 import { backupGap, backupStat } from "./backup.js";
 
+const TIMED_TERM_MIN = 1e12;
+
 export function clusterFacts() {
   const { clusterId, term } = current();
-  return muted("Cluster ", h("span", "mono", hexId(clusterId)), ` · term ${integer(term)}`);
+  // A founding by `setup` or a restore sets the term to the Unix time, so it counts no elections.
+  const shown = term < TIMED_TERM_MIN ? ` · term ${integer(term)}` : "";
+  return muted("Cluster ", h("span", "mono", hexId(clusterId)), shown);
 }
 
 export function summary() {

@@ -115,6 +115,7 @@ impl World {
     /// Returns whether a cluster with data is primary.
     fn accepts_writes(&self, side: Side) -> bool {
         let Machine { store, auth, following, .. } = &*self.cluster(side).committed.borrow();
-        following.is_primary() && !following.is_unused(store.as_view(), auth)
+        following.is_primary()
+            && !following.is_unused(store.as_view(), auth, replica::FeatureLevel::FIRST)
     }
 }

@@ -1,4 +1,6 @@
-//! `raft-kv setup` on loopback, without systemd. `tests/packages/production.sh` covers the service.
+//! `raft-kv setup` on loopback, without systemd. `tests/packages/story.sh` covers the service.
+
+mod later_years;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

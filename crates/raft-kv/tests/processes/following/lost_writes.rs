@@ -119,7 +119,9 @@ fn source_that_is_restored_without_authentication_does_not_open_its_standbys() {
         // Both actions that the obstacle names end it.
         stdout(standbys[0].run(&format!("snapshot save {}", standbys[0].path("kept.db"))).await);
         standbys[0].succeeds("follow restart --yes").await;
-        until("it is open", async || standbys[0].client("alice").get("closed").await.is_ok()).await;
+        until("it follows", async || standbys[0].run("follow verify").await.status.success()).await;
+        assert!(standbys[0].succeeds("follow status").await.contains("keeps its own users"));
+        assert!(standbys[0].client("alice").get("closed").await.is_err());
         source.enable_users().await;
         standbys[1].succeeds("follow status").await;
     });

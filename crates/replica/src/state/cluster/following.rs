@@ -119,6 +119,8 @@ pub struct Standby {
     pub relayed: Option<RequestSizes>,
     /// Hashes of keys and leases that have changed at the source, and that no member has relayed.
     pub unexplained: Vec<u64>,
+    /// Whether the users are its own, because the source has no authentication.
+    pub keeps_users: bool,
 }
 
 /// The progress of a standby towards a promotion.
@@ -250,11 +252,17 @@ impl Following {
         if let Phase::Fenced(fenced) = &self.phase { fenced.successor } else { None }
     }
 
-    /// Returns whether the cluster may begin to follow: it is new, and no client has changed it.
-    pub fn is_unused(&self, view: &store::View, auth: &Auth) -> bool {
+    /// Returns whether the cluster may begin to follow: it is new, and no client has written to it.
+    /// It may have users, as after `raft-kv setup`, from the level at which it can keep them.
+    pub fn is_unused(&self, view: &store::View, auth: &Auth, level: FeatureLevel) -> bool {
         (self.source, self.was_fenced) == (0, false)
             && (view.revision().0, view.compacted(), view.lease_count()) == (1, -1, 0)
-            && auth.revision() == 1
+            && (auth.revision() == 1 || level >= FeatureLevel::HISTORIES)
+    }
+
+    /// Returns whether a standby has its own users instead of those of its source.
+    pub fn keeps_users(&self) -> bool {
+        self.standby().is_some_and(|it| it.keeps_users)
     }
 
     /// Returns the id of the next attempt at a promotion.

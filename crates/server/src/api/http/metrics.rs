@@ -204,6 +204,10 @@ impl Page {
             let help = "Unix time at which the first certificate in a flag's file expires.";
             self.labelled("raftkv_certificate_expiry_timestamp_seconds", help, &[("flag", flag)], expiry as f64);
         }
+        if let Some(first) = service.setup.keys.of_clients().first() {
+            let help = "Unix time at which the first long-lived certificate of a connected client expires.";
+            self.labelled("raftkv_client_certificate_expiry_timestamp_seconds", help, &[], first.valid.1 as f64);
+        }
     }
 
     fn add_process(&self) {

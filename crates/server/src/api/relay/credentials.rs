@@ -14,7 +14,7 @@ use crate::rpc::call::{self, Caller, status};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue};
 use proto::texts;
-use replica::{Auth, AuthRefusal};
+use replica::{Actor, Auth, AuthRefusal};
 use std::mem::discriminant;
 use std::sync::Arc;
 use tonic::Status;
@@ -83,6 +83,9 @@ impl Client {
         if target.is_login() {
             return as_token(None);
         }
+        if let Some(relayed) = self.by_own_users(service).await? {
+            return Ok(relayed);
+        }
         if let Some(token) = &self.token {
             return as_token(Some(source_token(token.as_bytes())));
         }
@@ -106,6 +109,30 @@ impl Client {
                 Ok(Relayed { sent: Credentials::Token(None), authority: Authority::None })
             }
             _ => as_token(has_certificate.then_some(INVALID_TOKEN)),
+        }
+    }
+
+    /// Lets this cluster's own users decide, if it has any and the source would allow every call.
+    async fn by_own_users(&self, service: &Shared) -> Result<Option<Relayed>, Status> {
+        let cluster = Arc::clone(&service.published.load().cluster);
+        let (following, auth) = (&cluster.following, &cluster.auth);
+        let has_own =
+            following.keeps_users() || following.is_in_first_copy() || following.is_primary();
+        if !has_own || !auth.is_enabled() {
+            return Ok(None);
+        }
+        let (source, rights) =
+            (service.follower.link().source(service).await?, service.follower.source_rights());
+        if rights.authentication(&source, Freshness::Cached).await? == Authentication::Enabled {
+            return Ok(None);
+        }
+        let token = self.token.as_ref().map(HeaderValue::as_bytes);
+        match service.access.identifier().identify((&self.connection, token), auth)? {
+            Actor::User { name, .. } => Ok(Some(Relayed {
+                sent: Credentials::Token(None),
+                authority: Authority::Relay(name, Arc::clone(auth)),
+            })),
+            _ => Err(status::denied(AuthRefusal::UserEmpty)),
         }
     }
 }

@@ -1,19 +1,22 @@
 //! Handshakes with the current certificates of one side.
 
+use crate::base::identity::summary;
 use crate::base::key_files::{Reloadable, Watched};
 use crate::base::limits::{
-    DISTRUST_GRACE, PEER_HANDSHAKE_TIMEOUT, PEER_HELD_BYTES_MAX, TLS_HANDSHAKE_TIMEOUT,
+    DISTRUST_GRACE, EXPIRING_CLIENTS_MAX, PEER_HANDSHAKE_TIMEOUT, PEER_HELD_BYTES_MAX,
+    TLS_HANDSHAKE_TIMEOUT,
 };
 use crate::base::logging::warnings::RecentWarnings;
 use crate::net::connections::socket::Socket;
 use crate::net::last_answers::LastAnswers;
+use crate::net::tls::connected::Connected;
 use crate::net::tls::failures::{describe, describe_io};
 use crate::net::tls::material::Material;
 use crate::net::tls::socket::{Records, TlsSocket};
 use crate::net::tls::source_address;
 use crate::net::tls::trust::Trust;
 use crate::settings::tls::{Side, TlsSettings};
-use cert_path::{Certificate, Presenter};
+use cert_path::{Certificate, Presenter, Refusal};
 use rustls::pki_types::{CertificateDer, ServerName};
 use std::io;
 use std::sync::Arc;
@@ -49,6 +52,7 @@ pub struct Credentials {
     pub thread: Handle,
     /// The peers whose certificates name the addresses from which they dial.
     sources: LastAnswers<()>,
+    connected: Arc<Connected>,
     /// Ends the thread when it is dropped.
     _running: oneshot::Sender<()>,
 }
@@ -75,6 +79,7 @@ impl Credentials {
             files,
             thread,
             sources: LastAnswers::default(),
+            connected: Arc::default(),
             _running: running,
         }))
     }
@@ -87,6 +92,33 @@ impl Credentials {
     /// Returns each certificate in use, with its flag.
     pub fn certificates(&self) -> Vec<(&'static str, Certificate)> {
         self.files.current().expiring.certificates.clone()
+    }
+
+    /// Returns the long-lived certificates of the open connections that expire first.
+    pub fn connected(&self) -> Vec<Certificate> {
+        self.connected.earliest(EXPIRING_CLIENTS_MAX)
+    }
+
+    /// Describes the CAs and the revocations, in a form that is equal at members with equal ones.
+    pub fn describe_trust(&self) -> [String; 2] {
+        let (trust, is_checked) =
+            (&self.files.current().trust, self.files.settings.requires_certificate);
+        let authorities =
+            trust.authorities.iter().filter(|_| is_checked).flat_map(|it| it.fields());
+        let names = authorities.map(|it| [it.subject.as_bytes(), &it.serial[..]].concat());
+        [summary(names, "trusted"), trust.revocations.summary()]
+    }
+
+    /// Returns the reason why this side's CAs would refuse a client with this chain.
+    pub fn refusal_of(&self, chain: &[CertificateDer<'_>]) -> Option<&'static str> {
+        let trust = &self.files.current().trust;
+        let own =
+            trust.authorities.as_ref().filter(|_| self.files.settings.requires_certificate)?;
+        let Some((leaf, rest)) = chain.split_first() else {
+            return Some("it requires a certificate, and the source accepts it without one");
+        };
+        matches!(own.verify((leaf, rest), Presenter::Client, None), Err(Refusal::Untrusted))
+            .then_some("--trusted-ca-file lacks the CA of --follow-cert, which the source accepts")
     }
 
     /// Returns whether this side takes certificates that the other side's CAs sign, whatever their
@@ -177,10 +209,14 @@ impl Credentials {
         let leaf = chain.first().filter(|_| trust.authorities.is_some());
         let certificate = leaf.and_then(|leaf| Certificate::parse(leaf).ok());
         let (distrust, is_distrusted) = watch::channel(false);
-        if let Some(Certificate { subject, .. }) = &certificate {
+        if let Some(certificate) = &certificate {
             let accepted = (chain, presenter, Arc::clone(trust));
-            let (subject, materials) = (subject.clone(), self.files.subscribe());
-            tasks::spawn_on(&self.thread, check_again(subject, accepted, materials, distrust));
+            let (subject, materials) = (certificate.subject.clone(), self.files.subscribe());
+            let counted = self.connected.count(certificate);
+            tasks::spawn_on(&self.thread, async move {
+                let _counted = counted;
+                check_again(subject, accepted, materials, distrust).await;
+            });
         }
         let mut grace = DISTRUST_GRACE;
         if self.files.settings.side == Side::Peers {

@@ -3,7 +3,7 @@
 use crate::base::key_files::{Files, FromFiles, pem};
 use crate::base::limits::{CERTIFICATE_WARNING_INTERVAL, CERTIFICATE_WARNING_TIME};
 use cert_path::{Certificate, date};
-use rustls::pki_types::UnixTime;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};
 use tracing::warn;
@@ -17,8 +17,15 @@ pub struct Expiring {
 }
 
 /// The files of `--follow-cert` and `--follow-cacert`, by flag. Each new connection to the source reads
-/// them itself, so they are watched only for their expiry.
+/// them itself, so they are watched only for the status.
 pub struct SourceCertificates(pub Vec<(&'static str, PathBuf)>);
+
+/// The content of those files.
+pub struct OfSource {
+    pub expiring: Expiring,
+    /// The certificates in `--follow-cert`.
+    pub chain: Vec<CertificateDer<'static>>,
+}
 
 impl Expiring {
     /// Lists the certificates in the files of these flags.
@@ -62,19 +69,22 @@ pub fn needs_renewal(certificate: &Certificate) -> bool {
 }
 
 impl FromFiles for SourceCertificates {
-    type Value = Expiring;
+    type Value = OfSource;
     const WHAT: &str = "certificates for the source";
 
     fn paths(&self) -> Vec<(String, PathBuf)> {
         self.0.iter().map(|(flag, path)| ((*flag).to_owned(), path.clone())).collect()
     }
 
-    fn build(&self, files: &Files, _: Option<&Expiring>) -> Result<Expiring, String> {
+    fn build(&self, files: &Files, _: Option<&OfSource>) -> Result<OfSource, String> {
         self.0.iter().try_for_each(|(flag, _)| files.parse(flag, pem::certificates).map(drop))?;
-        Ok(Expiring::of(files, self.0.iter().map(|(flag, _)| *flag)))
+        Ok(OfSource {
+            expiring: Expiring::of(files, self.0.iter().map(|(flag, _)| *flag)),
+            chain: files.parse("follow-cert", pem::certificates)?.unwrap_or_default(),
+        })
     }
 
-    fn warn(&self, current: &Expiring) {
-        current.warn();
+    fn warn(&self, current: &OfSource) {
+        current.expiring.warn();
     }
 }

@@ -1,5 +1,6 @@
 //! TLS on the client, peer and metrics ports, and towards peers.
 
+mod connected;
 mod credentials;
 mod expiry;
 mod failures;

@@ -1,5 +1,6 @@
 //! Certificate revocation lists.
 
+use crate::base::identity::summary;
 use crate::base::key_files::pem;
 use cert_path::{Authorities, Certificate};
 use rustls::pki_types::CertificateRevocationListDer;
@@ -34,6 +35,21 @@ impl Revocations {
             }
             rest = after;
         }
+    }
+
+    /// Iterates over the serial numbers of all lists.
+    pub fn serials(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.values().flatten().map(Vec::as_slice)
+    }
+
+    /// Returns whether any list has this serial number.
+    pub fn has(&self, serial: &[u8]) -> bool {
+        self.0.values().any(|serials| serials.contains(serial))
+    }
+
+    /// Describes the serial numbers, which stay the same when a list is only signed again.
+    pub fn summary(&self) -> String {
+        summary(self.serials().map(Vec::from), "revoked")
     }
 
     /// Fails if a list names a certificate of a chain, or an intermediate CA above it in the bundle.

@@ -37,7 +37,11 @@ impl Shared {
         let following = &state.cluster.following;
         following.follows()
             || !self.config.follow.urls.is_empty()
-                && following.is_unused(&state.view, &state.cluster.auth)
+                && following.is_unused(
+                    &state.view,
+                    &state.cluster.auth,
+                    state.cluster.feature_level,
+                )
     }
 
     /// Returns whether the cluster decides about its own data.

@@ -1,7 +1,8 @@
 //! The steps that change a standby's store and users.
 
+use super::steps::Parts;
 use super::{Following, Standby};
-use crate::state::auth::Auth;
+use crate::state::feature_level::FeatureLevel;
 use std::borrow::Cow;
 use std::sync::Arc;
 use store::{Address, LeaseId, Store, Version};
@@ -60,16 +61,13 @@ impl Standby {
     }
 
     /// Takes the source's leases, users and compaction.
-    pub(super) fn update(
-        &self,
-        settings: &CopiedSettings,
-        store: &mut Store,
-        auth: &mut Arc<Auth>,
-    ) {
+    pub(super) fn update(&mut self, settings: &CopiedSettings, parts: &mut Parts<'_>) {
+        let store = &mut *parts.store;
         settings.leases.iter().for_each(|it| store.set_lease(LeaseId(it.id), it.ttl));
-        if let Some(users) = auth.replaced_by(&settings.users) {
-            *auth = Arc::new(users);
+        if let Some(users) = parts.auth.replaced_by(&settings.users) {
+            (*parts.auth, self.keeps_users) = (Arc::new(users), false);
         }
+        self.keeps_users |= settings.keeps_users && parts.level >= FeatureLevel::HISTORIES;
         // Undoing a partial copy needs the history and the leases from before it.
         if self.partial.is_none() {
             settings.ended_leases.iter().for_each(|id| store.remove_unused_lease(LeaseId(*id)));

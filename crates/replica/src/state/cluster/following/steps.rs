@@ -133,7 +133,7 @@ impl Following {
             // A promotion reads these itself, after the source has stopped changing them.
             Step::Update(_) if standby.stage == Stage::Promoting => {}
             Step::Update(ref update) if Some(update.session) == session => {
-                update.settings.iter().for_each(|it| standby.update(it, parts.store, parts.auth));
+                update.settings.iter().for_each(|it| standby.update(it, parts));
             }
             Step::NotePosition(ref note) if Some(note.session) == session => {
                 self.source_position = note.position;

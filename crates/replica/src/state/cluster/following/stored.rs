@@ -19,6 +19,7 @@ impl From<pb::Following> for Following {
                 difference: Some(stored.difference.clone()).filter(|it| !it.is_empty()),
                 relayed: stored.relayed,
                 unexplained: stored.unexplained.clone(),
+                keeps_users: stored.keeps_users,
             })
         };
         let phase = match stored.phase() {
@@ -64,7 +65,7 @@ impl From<&Following> for pb::Following {
             Some(Stage::Promoting) => Stored::Promoting,
             Some(Stage::TakingOver) => Stored::TakingOver,
         };
-        let Standby { stage: _, partial, difference, relayed, unexplained } =
+        let Standby { stage: _, partial, difference, relayed, unexplained, keeps_users } =
             following.standby().cloned().unwrap_or_default();
         pb::Following {
             phase: phase.into(),
@@ -90,6 +91,7 @@ impl From<&Following> for pb::Following {
             successor: following.successor(),
             relayed,
             unexplained,
+            keeps_users,
             discarded_at: following.discarded_at,
             rivals: following.rivals.clone(),
             source_position: following.source_position,

@@ -108,7 +108,7 @@ impl Following {
         parts: &mut Parts<'_>,
     ) -> bool {
         let may_keep_data = self.is_fenced() || self.stage() == Some(Stage::Following);
-        if attach.revision == 0 && self.is_unused(parts.store.as_view(), parts.auth) {
+        if attach.revision == 0 && self.is_unused(parts.store.as_view(), parts.auth, parts.level) {
             self.follow(attach, first_copy(parts.store));
         } else if attach.revision == parts.store.revision().0 && may_keep_data {
             self.follow(attach, self.partial());
@@ -123,8 +123,9 @@ impl Following {
     fn follow(&mut self, attach: &Attach, partial: Option<PartialCopy>) {
         let Following { session, first_attempt, attempts, user_changes, .. } = *self;
         let Following { jumps, relays, discarded_at, .. } = *self;
+        let keeps_users = self.keeps_users();
         *self = Following {
-            phase: Phase::Standby(Standby { partial, ..Standby::default() }),
+            phase: Phase::Standby(Standby { partial, keeps_users, ..Standby::default() }),
             source: attach.source,
             session: session.wrapping_add(1),
             first_attempt: if attempts == 0 { attach.first_attempt } else { first_attempt },
@@ -140,13 +141,12 @@ impl Following {
 
     pub(super) fn promote(&mut self, promote: &Promote, parts: &mut Parts<'_>) -> bool {
         let revision = parts.store.revision().0;
-        let is_current = |it: &&Standby| it.partial.is_none() && it.difference.is_none();
-        let Some(standby) =
-            self.standby().filter(is_current).filter(|_| revision == promote.revision)
-        else {
+        let Phase::Standby(standby) = &mut self.phase else { return false };
+        if standby.partial.is_some() || standby.difference.is_some() || revision != promote.revision
+        {
             return false;
-        };
-        promote.settings.iter().for_each(|it| standby.update(it, parts.store, parts.auth));
+        }
+        promote.settings.iter().for_each(|it| standby.update(it, parts));
         self.generation = self.generation.saturating_add(i64::from(self.generation > 0));
         parts.ancestry.fork(revision, false);
         self.begin(Tenure::Promoted { revision, was_source_lost: false });

@@ -1,0 +1,62 @@
+//! The certificates that a directory has issued. Renewed and replaced ones stay valid, so a
+//! revocation must know them too.
+
+use std::collections::BTreeSet;
+
+use super::bundle::Bundle;
+use super::cluster_directory::ClusterDirectory;
+use super::files;
+use crate::cert::Pair;
+
+/// Has a line for each certificate that the directory has had before a change.
+const RECORD: &str = "issued.txt";
+
+/// The owner of a certificate, as `member-NAME` or `client-NAME`, and its serial number.
+pub type Issued = BTreeSet<(String, Vec<u8>)>;
+
+/// Returns the certificates that are in the directory.
+pub fn present(directory: &ClusterDirectory) -> Result<Issued, String> {
+    let mut pairs: Vec<(String, Option<Pair>)> = Vec::new();
+    for user in directory.names("app-", "").into_iter().chain(["root".to_owned()]) {
+        pairs.push((format!("client-{user}"), directory.present_pair(&user)?));
+    }
+    for name in directory.names("", ".bundle") {
+        // Any other command reports a corrupt bundle of a present member.
+        let Ok(bundle) = Bundle::read(&directory.dir.join(format!("{name}.bundle"))) else {
+            continue;
+        };
+        let owner = format!("member-{}", bundle.member.name);
+        pairs.extend([(owner.clone(), Some(bundle.pair)), (owner, bundle.follower)]);
+    }
+    Ok(pairs
+        .into_iter()
+        .filter_map(|(owner, pair)| Some((owner, pair?.fields()?.serial)))
+        .collect())
+}
+
+/// Returns those and all earlier ones.
+pub fn all(directory: &ClusterDirectory) -> Result<Issued, String> {
+    let (path, mut all) = (directory.dir.join(RECORD), present(directory)?);
+    for line in
+        files::read_if_present(&path)?.unwrap_or_default().lines().filter(|it| !it.is_empty())
+    {
+        let corrupt = || format!("{} is corrupt; put your stored copy back", path.display());
+        all.insert(parse(line).ok_or_else(corrupt)?);
+    }
+    Ok(all)
+}
+
+/// Records the present certificates, before any of them is replaced or removed.
+pub fn record(directory: &ClusterDirectory) -> Result<(), String> {
+    let line = |(owner, serial): (String, Vec<u8>)| {
+        format!("{owner} {}\n", String::from_iter(serial.iter().map(|byte| format!("{byte:02X}"))))
+    };
+    let text = all(directory)?.into_iter().map(line).collect();
+    directory.write(vec![(RECORD.into(), text)]).map(drop)
+}
+
+fn parse(line: &str) -> Option<(String, Vec<u8>)> {
+    let (owner, digits) = line.split_once(' ')?;
+    let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
+    Some((owner.to_owned(), (0..digits.len()).step_by(2).map(byte).collect::<Option<_>>()?))
+}

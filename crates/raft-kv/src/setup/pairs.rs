@@ -1,0 +1,101 @@
+//! The option `--standby-of`, which makes two clusters accept each other and each other's clients.
+
+use std::path::{Path, PathBuf};
+
+use super::cluster_directory::{ClusterDirectory, Renewal};
+use super::files::{self, Files, with_sections_of};
+use super::given_settings::COMMON;
+use super::plan::Plan;
+use super::settings::REVOKED;
+
+/// The directory of the primary.
+pub struct Primary {
+    directory: ClusterDirectory,
+    plan: Plan,
+}
+
+impl Primary {
+    pub fn read(dir: PathBuf) -> Result<Primary, String> {
+        let directory = ClusterDirectory { dir };
+        let plan = directory.plan().map_err(|why| why.replace("--dir", "--standby-of"))?;
+        Ok(Primary { directory, plan })
+    }
+
+    /// Completes the plan of the standby in a directory, which may not exist yet.
+    pub fn complete(&self, plan: &mut Plan, standby: &ClusterDirectory) -> Result<(), String> {
+        if plan.token == self.plan.token {
+            return Err(
+                "--standby-of names this directory; choose another --dir for the standby".into()
+            );
+        }
+        plan.check_beside(&self.plan)?;
+        if plan.shared_names.is_empty() {
+            plan.shared_names.clone_from(&self.plan.shared_names);
+        }
+        add_partner(plan, &standby.dir, &self.directory.dir)
+    }
+
+    /// Returns the files with which the directory of a new standby begins.
+    pub fn shared_files(&self) -> Result<Files, String> {
+        let dir = &self.directory.dir;
+        let mut all = vec![
+            ("ca.crt".into(), self.directory.ca()?),
+            ("ca.key".into(), files::read(&dir.join("ca.key"))?),
+            (REVOKED.into(), self.directory.revocations()?.0),
+        ];
+        all.extend(files::read_if_present(&dir.join(COMMON))?.map(|it| (COMMON.into(), it)));
+        Ok(all)
+    }
+
+    /// Gives both directories all CAs and revocations, and the primary's members credentials for the
+    /// standby. Returns a report with the next steps.
+    pub fn link(mut self, standby: &ClusterDirectory) -> Result<String, String> {
+        let plan = standby.plan()?;
+        add_partner(&mut self.plan, &self.directory.dir, &standby.dir)?;
+        if self.plan.shared_names.is_empty() {
+            self.plan.shared_names.clone_from(&plan.shared_names);
+        }
+        let mut report = String::new();
+        for (own, other, plan) in
+            [(standby, &self.directory, &plan), (&self.directory, standby, &self.plan)]
+        {
+            let revoked = with_sections_of(&own.revocations()?.0, &other.revocations()?.0);
+            own.write(vec![
+                ("ca.crt".into(), with_sections_of(&own.ca()?, &other.ca()?)),
+                (REVOKED.into(), revoked),
+            ])?;
+            let updated = own.update(plan, Renewal::Never)?;
+            report.extend(
+                updated.lines().filter(|it| it.starts_with("wrote")).map(|it| format!("{it}\n")),
+            );
+        }
+        Ok(report)
+    }
+
+    /// Returns the steps after the installation of the standby's bundles.
+    pub fn next_steps(&self, standby: &ClusterDirectory) -> String {
+        format!(
+            "\nInstall the bundles in {} again with --force, and restart those members one at a time.\n\
+             Then make the standby follow:\n  source {}\n  raft-kv follow start {}\n",
+            self.directory.dir.display(),
+            standby.dir.join("admin/client.env").display(),
+            self.plan.endpoints()
+        )
+    }
+}
+
+/// Adds a directory to the plan of another. Siblings may be moved together.
+fn add_partner(plan: &mut Plan, own: &Path, other: &Path) -> Result<(), String> {
+    let whole = |path: &Path| {
+        let whole = path.canonicalize().or_else(|_| std::path::absolute(path));
+        whole.map_err(|error| format!("cannot use {}: {error}", path.display()))
+    };
+    let (own, other) = (whole(own)?, whole(other)?);
+    let sibling = other.file_name().filter(|_| own.parent() == other.parent());
+    let path = sibling.map_or_else(|| other.clone(), |name| Path::new("..").join(name));
+    let path = path.to_str().ok_or("the names of the directories must be UTF-8")?.to_owned();
+    if !plan.partners.contains(&path) {
+        plan.partners.push(path);
+    }
+    Ok(())
+}

@@ -1,0 +1,94 @@
+//! The settings with which well-known programs use an application's folder.
+
+use std::path::{Path, PathBuf};
+
+use clap::ValueEnum as _;
+
+use super::cluster_directory::folder_of;
+use super::files::{self, Files};
+use super::plan::Plan;
+
+/// The beginning of the line in which such a file keeps its prefix.
+const PREFIX_LINE: &str = "# Prefix: ";
+
+/// A program that `setup app` knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Program {
+    /// Reads the metrics, and no key
+    Prometheus,
+    /// Uses the prefix /service/
+    Patroni,
+    /// An API server, which gets the role root, because only that may compact
+    Kubernetes,
+}
+
+impl Program {
+    /// Returns the prefix that the program uses by default.
+    pub fn prefix(self) -> &'static str {
+        match self {
+            Program::Prometheus => "",
+            Program::Patroni => "/service/",
+            Program::Kubernetes => "/registry/",
+        }
+    }
+
+    /// Returns the name of its file, and the directory into which the folder is copied.
+    pub fn places(self) -> (&'static str, &'static str) {
+        match self {
+            Program::Prometheus => ("prometheus.yml", "/etc/prometheus"),
+            Program::Patroni => ("patroni.yml", "/etc/patroni"),
+            Program::Kubernetes => ("kube-apiserver.flags", "/etc/kubernetes/pki"),
+        }
+    }
+
+    /// Returns the path of its file in the directory, and the text.
+    pub fn file(self, plan: &Plan, user: &str, prefix: &str) -> (PathBuf, String) {
+        let ((name, place), folder) = (self.places(), folder_of(user));
+        let at = Path::new(place).join(&folder).display().to_string();
+        let list = |urls: String| {
+            let hosts = urls.split(',').map(|it| it.trim_start_matches("https://"));
+            serde_json::Value::from_iter(hosts).to_string()
+        };
+        let (endpoints, quoted) =
+            (plan.endpoints_of_applications(), serde_json::Value::from(prefix));
+        let settings = match self {
+            Program::Prometheus => format!(
+                "scrape_configs:\n  - job_name: raft-kv-{:.8}\n    scheme: https\n    tls_config:\n      \
+                 ca_file: {at}/ca.crt\n      cert_file: {at}/client.crt\n      key_file: {at}/client.key\n    \
+                 static_configs:\n      - targets: {}\n",
+                plan.token,
+                list(plan.endpoints())
+            ),
+            Program::Patroni => format!(
+                "namespace: {quoted}\netcd3:\n  protocol: https\n  hosts: {}\n  cacert: {at}/ca.crt\n  \
+                 cert: {at}/client.crt\n  key: {at}/client.key\n",
+                list(endpoints)
+            ),
+            Program::Kubernetes => format!(
+                "--etcd-servers={endpoints}\n--etcd-prefix={}\n--etcd-cafile={at}/ca.crt\n\
+                 --etcd-certfile={at}/client.crt\n--etcd-keyfile={at}/client.key\n",
+                prefix.trim_end_matches('/')
+            ),
+        };
+        let kept =
+            if prefix.is_empty() { String::new() } else { format!("{PREFIX_LINE}{quoted}\n") };
+        (
+            folder.join(name),
+            format!("# Written by `raft-kv setup`, for the folder {at}.\n{kept}{settings}"),
+        )
+    }
+}
+
+/// Returns the files that a user's folder has already, with the plan's addresses.
+pub fn refreshed(directory: &Path, plan: &Plan, user: &str) -> Result<Files, String> {
+    let mut all = Files::new();
+    for program in Program::value_variants() {
+        let path = directory.join(folder_of(user)).join(program.places().0);
+        if let Some(text) = files::read_if_present(&path)? {
+            let kept = text.lines().find_map(|it| it.strip_prefix(PREFIX_LINE));
+            let prefix: Option<String> = kept.and_then(|it| serde_json::from_str(it).ok());
+            all.push(program.file(plan, user, prefix.as_deref().unwrap_or(program.prefix())));
+        }
+    }
+    Ok(all)
+}

@@ -1,0 +1,266 @@
+//! The commands that a cluster of `setup` needs after its first day.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpStream;
+use std::process::Stdio;
+
+use super::{Process, Site, member};
+use crate::support::block_on;
+use crate::support::cluster::{Cluster, Kind};
+use crate::support::command::{BINARY, Run as _, assert_prints, isolated, raft_kv};
+use crate::support::store::until;
+
+const ADMIN: &str = "raft-kv-cluster/admin";
+const SHOP: &str = "raft-kv-cluster/app-shop";
+
+impl Site {
+    /// Founds a cluster of one member, with the application `shop`.
+    fn with_shop() -> (Site, Process) {
+        let site = Site::new();
+        site.setup(&format!("cluster {}", member("m1")), true, "m1.bundle");
+        site.install("m1", "--new", true, "founds");
+        let m1 = site.start("m1");
+        site.setup("app shop", true, "app-shop");
+        (site, m1)
+    }
+
+    #[track_caller]
+    fn prints(&self, folder: &str, words: &str, succeeds: bool, text: &str) {
+        assert_prints(&self.client(folder, words), succeeds, &[text]);
+    }
+
+    fn until_prints(&self, folder: &str, words: &str, succeeds: bool, text: &str) {
+        let is_printed = async || {
+            let output = self.client_within("3s", folder, words);
+            let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+            output.status.success() == succeeds && printed.contains(text)
+        };
+        block_on(async { _ = until(&format!("`{words}` prints {text}"), is_printed).await });
+    }
+
+    fn copy(&self, from: &str, to: &str) {
+        isolated("cp").args(["-rL", from, to]).current_dir(self.0.path()).succeeds();
+    }
+
+    fn url(&self, name: &str) -> String {
+        let settings = self.read(&format!("{name}/etc/raft-kv/member/member.env"));
+        let line = settings.lines().find(|it| it.starts_with("ETCD_ADVERTISE_CLIENT")).unwrap();
+        line.split('\'').nth(1).unwrap().to_owned()
+    }
+
+    fn spawn(&self, folder: &str, words: &str) -> Process {
+        let script = format!(r#"source {folder}/client.env; exec "$0" {words}"#);
+        let mut command = isolated("bash");
+        command.args(["-c", &script, BINARY]).current_dir(self.0.path());
+        Process(command.stdout(Stdio::piped()).spawn().unwrap())
+    }
+}
+
+/// Starts a cluster without users that has the key `/secret`, and returns its URL.
+fn open_source() -> (Cluster, String) {
+    let mut source = Cluster::new(Kind::RaftKv, 1, &[]);
+    source.members[0].start();
+    block_on(source.wait_until_serving());
+    let url = format!("http://{}", source.endpoints()[0]);
+    raft_kv(&format!("--endpoints={url} put /secret hidden")).succeeds();
+    (source, url)
+}
+
+#[test]
+fn users_outlast_following_a_source_without_authentication() {
+    let ((site, _m1), (_source, url)) = (Site::with_shop(), open_source());
+    site.prints(ADMIN, &format!("follow start {url}"), true, "Following");
+    site.until_prints(ADMIN, "follow status", true, "keeps its own users");
+    for step in ["follow verify", "follow relay on", "follow promote --yes"] {
+        site.prints(ADMIN, step, true, "");
+        site.prints(SHOP, "get /secret", false, "permission denied");
+        site.prints(ADMIN, "get /secret", true, "hidden");
+        site.prints(ADMIN, "auth status", true, "true");
+        site.prints(SHOP, "put /shop/key 1", step != "follow verify", "");
+    }
+    site.setup("app cart", true, "app-cart");
+}
+
+#[test]
+fn snapshot_without_authentication_gets_the_first_users() {
+    let (site, (_source, url)) = (Site::new(), open_source());
+    raft_kv(&format!("--endpoints={url} snapshot save")).arg(site.path("etcd.db")).succeeds();
+    site.setup(&format!("cluster {}", member("m1")), true, "m1.bundle");
+    site.install("m1", "--snapshot missing.db", false, "cannot read");
+    site.install("m1", "--snapshot etcd.db", true, "the users of a new one");
+    let m1 = site.start("m1");
+    site.setup("app shop", true, "app-shop");
+    site.prints(ADMIN, "get /secret", true, "hidden");
+    site.prints(SHOP, "get /secret", false, "permission denied");
+
+    drop(m1);
+    site.install("m1", "--snapshot etcd.db", false, "not empty");
+    let data = site.path("m1/var/lib/raft-kv");
+    fs::rename(data.join("member"), data.join("member.old-1")).unwrap();
+    site.install("m1", "--snapshot etcd.db", true, "restored");
+    let _m1 = site.start("m1");
+    site.prints(ADMIN, "get /secret", true, "hidden");
+}
+
+#[test]
+fn standby_serves_the_applications_of_its_primary_and_refuses_its_revoked_ones() {
+    let (site, m1) = Site::with_shop();
+    site.setup("app cart", true, "app-cart");
+    site.copy("raft-kv-cluster/app-cart", "leaked");
+    let standby = format!("cluster {} --standby-of raft-kv-cluster", member("s1"));
+    site.setup(&format!("{standby} --dir standby --shared-name localhost"), true, "follow start");
+    site.setup(&format!("{standby} --dir standby"), true, "is up to date");
+    site.setup("revoke cart", true, "standby/s1.bundle");
+    site.setup("install standby/s1.bundle --root s1 --new", true, "founds");
+    let _s1 = site.start("s1");
+    site.prints("standby/admin", &format!("follow start {}", site.url("m1")), true, "Following");
+    site.until_prints("standby/admin", "status", true, "No problems");
+    site.prints(SHOP, "put /shop/key kept", true, "OK");
+    site.prints("standby/admin", "follow verify", true, "equal");
+    drop(m1);
+    site.until_prints("standby/admin", "follow promote --source-lost --yes", true, "Promoted");
+    let at_standby = format!("--endpoints={}", site.url("s1").replace("127.0.0.1", "localhost"));
+    site.prints(SHOP, &format!("{at_standby} get /shop/key"), true, "kept");
+    site.until_prints("leaked", &format!("{at_standby} member list"), false, "");
+}
+
+#[test]
+fn standby_with_a_ca_of_its_own_fails_its_status_until_the_two_are_joined() {
+    let (site, _m1) = Site::with_shop();
+    let standby = format!("cluster {} --dir standby", member("s1"));
+    site.setup(&standby, true, "s1.bundle");
+    let files = [("CACERT", "ca.crt"), ("CERT", "client.crt"), ("KEY", "client.key")];
+    let line =
+        |(flag, name)| format!("ETCD_FOLLOW_{flag}={}\n", site.path(ADMIN).join(name).display());
+    fs::write(site.path("standby/settings.env"), files.map(line).concat()).unwrap();
+    site.setup("renew --dir standby", true, "s1.bundle");
+    site.setup("install standby/s1.bundle --root s1 --new", true, "founds");
+    let _s1 = site.start("s1");
+    site.prints("standby/admin", &format!("follow start {}", site.url("m1")), true, "Following");
+    site.until_prints("standby/admin", "status", false, "would refuse the primary's clients");
+    site.setup(&format!("{standby} --standby-of raft-kv-cluster"), false, "add --force");
+    site.setup(&format!("{standby} --standby-of raft-kv-cluster --force"), true, "app-shop/ca.crt");
+    site.setup("install standby/s1.bundle --root s1 --force", true, "keeps its data");
+    site.until_prints("standby/admin", "status", true, "No problems");
+    site.prints(SHOP, &format!("--endpoints={} get /shop/key", site.url("s1")), true, "");
+}
+
+#[test]
+fn revocation_covers_earlier_certificates_and_outlasts_a_new_user_of_that_name() {
+    let (site, _m1) = Site::with_shop();
+    site.copy(SHOP, "leaked");
+    site.setup("renew --force", true, "app-shop");
+    site.copy("raft-kv-cluster/m1.bundle", "earlier.bundle");
+    site.setup("revoke shop", true, "Revoked 2 certificates");
+    site.prints("leaked", "get /shop/key", false, "permission denied");
+    site.prints(ADMIN, "status", false, "setup revoke");
+    site.setup("app shop", false, "install all bundles first");
+    site.install("m1", "--force", true, "keeps its data");
+    site.until_prints(ADMIN, "status", true, "No problems");
+    site.setup("install earlier.bundle --root m1 --force", false, "lacks revocations");
+    site.setup("app shop", true, "app-shop");
+    site.prints(SHOP, "lease grant 60", true, "granted");
+    site.until_prints("leaked", "lease grant 60", false, "");
+}
+
+#[test]
+fn rebuilt_folder_administers_the_running_cluster() {
+    let (site, _m1) = Site::with_shop();
+    site.copy(SHOP, "deployed");
+    fs::remove_dir_all(site.path("raft-kv-cluster")).unwrap();
+    site.setup("rebuild deployed", false, "member.env is missing");
+    site.setup("rebuild m1/etc/raft-kv/member", true, "admin/client.crt");
+    site.setup("install raft-kv-cluster/m1.bundle --root new --new", false, "stop its process");
+    site.install("m1", "--force", true, "keeps its data");
+    site.until_prints(ADMIN, "status", true, "No problems");
+    site.setup("app shop", true, "app-shop");
+    for folder in ["deployed", SHOP] {
+        site.prints(folder, "put /shop/key 1", true, "OK");
+    }
+}
+
+#[test]
+fn status_names_a_dead_endpoint_and_a_member_with_other_security_settings() {
+    let (site, _m1) = Site::with_shop();
+    fs::write(site.path("raft-kv-cluster/settings.env"), "\u{feff}ETCD_AUDIT_LOG=stderr\r\n")
+        .unwrap();
+    site.setup(&format!("member {}", member("m2")), true, "m2.bundle");
+    site.prints(ADMIN, "status", false, "is no member's");
+    site.install("m2", "", true, "joins");
+    let _m2 = site.start("m2");
+    site.until_prints(ADMIN, "status", false, "--audit-log differs: none at m1; set at m2");
+}
+
+#[test]
+fn status_names_the_expiring_certificate_of_a_connected_application() {
+    use rcgen::{CertificateParams, DnType, KeyPair};
+    let (site, _m1) = Site::with_shop();
+    let key = KeyPair::from_pem(&site.read("raft-kv-cluster/ca.key")).unwrap();
+    let (_, ca) =
+        x509_parser::pem::parse_x509_pem(site.read("raft-kv-cluster/ca.crt").as_bytes()).unwrap();
+    let named = |name: &str| {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params
+    };
+    let subject = ca.parse_x509().unwrap().subject().to_string();
+    let (issuer, mut old) =
+        (rcgen::Issuer::new(named(&subject["CN=".len()..]), key), named("shop"));
+    old.not_after = time::OffsetDateTime::now_utc() + time::Duration::DAY;
+    let own = KeyPair::from_pem(&site.read(&format!("{SHOP}/client.key"))).unwrap();
+    fs::write(site.path(SHOP).join("client.crt"), old.signed_by(&own, &issuer).unwrap().pem())
+        .unwrap();
+    let watcher = site.spawn(SHOP, "watch /shop/key");
+    site.until_prints(ADMIN, "status", false, "a connected client has the certificate \"CN=shop\"");
+    site.prints("m1/etc/raft-kv/member", "status", true, "No problems");
+    drop(watcher);
+    site.until_prints(ADMIN, "status", true, "No problems");
+}
+
+#[test]
+fn known_programs_get_their_rights_and_settings_with_current_addresses() {
+    let (site, _m1) = Site::with_shop();
+    site.setup("app metrics --for prometheus", true, "/etc/prometheus");
+    site.prints("raft-kv-cluster/app-metrics", "get /metrics/key", false, "permission denied");
+    site.setup("app db --for patroni --prefix /pg/", true, "patroni.yml");
+    site.setup("app api --for kubernetes", false, "a cluster of its own");
+    site.setup("app api --for kubernetes --force", true, "kube-apiserver.flags");
+    site.prints("raft-kv-cluster/app-api", "put compact_rev_key 1", true, "OK");
+    site.prints("raft-kv-cluster/app-api", "compaction 2", true, "compacted");
+    let added = member("m2");
+    site.setup(&format!("member {added}"), true, "prometheus.yml");
+    let patroni = site.read("raft-kv-cluster/app-db/patroni.yml");
+    assert!(
+        patroni.contains("namespace: \"/pg/\"") && patroni.contains(&added["m2=".len()..]),
+        "{patroni}"
+    );
+}
+
+#[test]
+fn local_console_forwards_only_below_the_path_that_its_ticket_reveals_once() {
+    let (site, _m1) = Site::with_shop();
+    let mut console = site.spawn(SHOP, "console");
+    let (mut lines, mut line) = (BufReader::new(console.0.stdout.take().unwrap()), String::new());
+    lines.read_line(&mut line).unwrap();
+    let (address, ticket) =
+        line.trim().strip_prefix("Open http://").unwrap().split_once('/').unwrap();
+    let send = |start: &str, body: &str| {
+        let (mut socket, mut response) = (TcpStream::connect(address).unwrap(), Vec::new());
+        let headers =
+            format!("host: {address}\r\nconnection: close\r\ncontent-length: {}", body.len());
+        write!(socket, "{start} HTTP/1.1\r\n{headers}\r\n\r\n{body}").unwrap();
+        socket.read_to_end(&mut response).unwrap();
+        String::from_utf8_lossy(&response).into_owned()
+    };
+    let redirect = send(&format!("GET /{ticket}"), "");
+    let page = redirect.lines().find_map(|it| it.strip_prefix("location: ")).unwrap();
+    for path in [&format!("/{ticket}"), &format!("/{ticket}/ui/"), "/ui/", "/v3/kv/range"] {
+        assert!(send(&format!("GET {path}"), "").starts_with("HTTP/1.1 403"), "{path}");
+    }
+    assert!(send(&format!("GET {page}"), "").contains("<title>"));
+    let put = format!("POST {}", page.replace("/ui/", "/v3/kv/put"));
+    // The keys are /shop/key and /secret.
+    assert!(send(&put, r#"{"key":"L3Nob3Ava2V5"}"#).starts_with("HTTP/1.1 200"));
+    assert!(send(&put, r#"{"key":"L3NlY3JldA=="}"#).contains("permission denied"));
+}
