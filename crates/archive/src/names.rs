@@ -91,7 +91,7 @@ pub(crate) struct ForkName(pub(crate) Index);
 
 /// The object with which a member checks that it may write, and the Unix time of that check in
 /// milliseconds. Each has a new name, because some buckets replace no object.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ProbeName(pub(crate) NodeId, pub(crate) u64);
 
 impl SegmentName {

@@ -60,8 +60,9 @@ async fn check(member: &dyn Member, known: &mut Known) -> io::Result<()> {
             if_intact(history.get_base(base).await)?;
             let probe = ProbeName(member.state().status.id, member.unix_time().as_millis() as u64);
             history.put(probe, Bytes::new(), false).await?;
+            let all = history.names::<ProbeName>().await?.into_iter();
             // An operator may have forbidden removals, which the leader reports.
-            let _ = history.remove([probe].into_iter()).await;
+            let _ = history.remove(all.filter(|it| it.0 == probe.0 && *it != probe)).await;
         }
         *known = Some((history, tail.base));
     }
