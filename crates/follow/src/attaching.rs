@@ -67,10 +67,22 @@ pub(crate) async fn start(
     let plain = step.attach.filter(|_| step.urls.is_empty() && !state.can_switch_over());
     commit(host, plain.map_or(Step::Start(step), Step::Attach)).await?;
     Ok(if is_unused {
-        follows
+        follows + &replaced_users(&state, &source).await
     } else {
         format!("The data is equal up to revision {revision}. {follows}")
     })
+}
+
+/// Warns if the source's users may replace some that an operator has added to a new cluster. A cluster
+/// of `raft-kv setup` begins with two.
+async fn replaced_users(state: &State, source: &Source<impl Connection>) -> String {
+    let has_own = state.cluster.auth.user_names().count() > 2;
+    if !has_own || source.auth_version().await.is_ok_and(|it| it.is_some_and(|(_, is_on)| !is_on)) {
+        return String::new();
+    }
+    "\nWarning: if the source has authentication, its users replace this cluster's. A certificate then \
+     has the rights of the source's user with its name, or none; check them with `raft-kv user list`."
+        .to_owned()
 }
 
 /// Fails if the named cluster was restored, while its original is still at the known URLs. A trial

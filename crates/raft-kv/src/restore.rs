@@ -202,8 +202,8 @@ impl CheckedTarget {
             )
         });
         cli::print_error(match cluster.first.len() {
-            1 => "Warning: this is a cluster of one member. Members that are restored separately \
-                  form one cluster only if each gets the same --initial-cluster."
+            1 => "Warning: this is a cluster of one member. Let further members join it. Members that \
+                  are restored separately form one cluster only if each gets the same --initial-cluster."
                 .to_owned(),
             count => format!(
                 "Restore the same data on each of the {count} members, and stop all old members \

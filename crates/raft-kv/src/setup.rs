@@ -134,6 +134,8 @@ fn cluster(options: Cluster) -> Result<String, String> {
     let present = directory.exists().then(|| directory.plan()).transpose()?;
     let mut plan = present.as_ref().map_or(Ok(wanted.clone()), |it| it.changed_to(wanted))?;
     primary.iter().try_for_each(|it| it.complete(&mut plan, &directory))?;
+    let (is_new, has_new_names) =
+        (present.is_none(), present.as_ref().is_none_or(|it| it.shared_names != plan.shared_names));
     let mut report = match present {
         Some(present) if plan != present && !force => {
             return Err(format!(
@@ -148,6 +150,14 @@ fn cluster(options: Cluster) -> Result<String, String> {
     };
     let next_steps = primary.as_ref().map(|it| it.next_steps(&directory)).unwrap_or_default();
     report += &primary.map_or(Ok(String::new()), |it| it.link(&directory))?;
+    if has_new_names {
+        report += &pairs::share_names(&directory)?;
+    }
+    if !is_new {
+        return Ok(report
+            + "\nInstall changed bundles with `raft-kv setup install --force BUNDLE`.\n"
+            + &next_steps);
+    }
     report += "\nCopy each bundle to its machine, and run `raft-kv setup install BUNDLE` there as \
                root.\nAdd --new if the cluster has never run.\n\nAll of these files are secret. \
                Store a copy away from the members and the archive:\n  ca.key      signs certificates, including those of root\n";
@@ -174,8 +184,13 @@ fn add(
         .as_ref()
         .map(|it| format!("Then lock out the old machine with `raft-kv setup revoke {it}`.\n"));
     let lockout = lockout.unwrap_or_default();
+    let is_same_name = replace.as_ref() == Some(&name);
     plan.add(member, replace)?;
-    let report = directory.update(&plan, Renewal::Never)?;
+    if is_same_name {
+        plan.members.sort_by_key(|it| it.name == name);
+    }
+    let report =
+        directory.update(&plan, if is_same_name { Renewal::NewMember } else { Renewal::Never })?;
     Ok(format!(
         "{report}\nCopy {name}.bundle to its machine, and run `raft-kv setup install \
          {name}.bundle` there as root.\nGive clients their new client.env, which lists the member.\n{lockout}"

@@ -24,7 +24,7 @@ pub(super) fn check(dead: &[(&str, String)], survey: &Survey, findings: &mut Fin
         if !urls().any(|url| address(url).eq_ignore_ascii_case(address(name))) {
             let cause = format!("the endpoint {name} is no member's, and fails: {error}");
             let remedy = "After a restore or a recovery, let that machine join. Otherwise remove it \
-                          from the endpoints of all clients";
+                          from the endpoints of all clients (with setup: `raft-kv setup cluster --force`)";
             findings.add(Kind::DeadEndpoint, None, &cause, remedy);
         }
     }

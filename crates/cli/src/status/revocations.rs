@@ -1,23 +1,50 @@
 //! Compares the members' revocation lists with the one in the administrator's folder. A revocation has
 //! no effect until the bundles are installed, and until then all members agree.
 
-use findings::{Findings, Kind, Survey};
+use findings::{Findings, Kind, Member, Survey};
 
 use crate::environment::{Environment, REVOKED_FILE};
 
-/// Adds a problem for each member that has another list.
+/// Adds a problem for each member of that folder which lacks a revocation.
 pub(super) fn check(survey: &Survey, findings: &mut Findings) {
-    let wanted = Environment::read().get(REVOKED_FILE).map(std::fs::read_to_string);
-    let Some(Ok(wanted)) = wanted else { return };
-    let wanted = wanted.trim_start_matches('\u{feff}').trim();
-    for member in &survey.members {
-        let mut lists = member.part.settings.iter().filter(|it| it.flag.ends_with("-crl-file"));
-        // An operator may keep a list of their own, as long as `setup revoke` is not used.
-        if wanted != "none" && lists.any(|it| it.value != wanted) {
-            let cause = "its revocation list is not the one of `raft-kv setup revoke`";
-            let remedy = "Install the latest bundle with `raft-kv setup install --force`, and restart \
-                          the member if that says so";
+    let file = Environment::read().get(REVOKED_FILE).map(std::fs::read_to_string);
+    let Some(Ok(file)) = file else { return };
+    let mut lines = file.trim_start_matches('\u{feff}').lines();
+    let (wanted, urls) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
+    // The shell may have read the folder of another cluster.
+    let is_listed =
+        |it: &&Member| urls.split(',').any(|url| it.peer.client_urls.iter().any(|it| it == url));
+    for member in survey.members.iter().filter(is_listed).filter(|it| !it.part.settings.is_empty())
+    {
+        let list_of = |flag| member.part.settings.iter().find(|it| it.flag == flag);
+        let lists = ["client-crl-file", "peer-crl-file"]
+            .map(|it| list_of(it).map_or("none", |it| &it.value));
+        if lists.iter().any(|list| lacks(list, wanted)) {
+            let cause = "it lacks a revocation of `raft-kv setup revoke`";
+            let remedy = "Install the latest bundle with `raft-kv setup install --force`. If the problem \
+                          stays, restart the member";
             findings.add(Kind::SettingDiffers, Some(member), cause, remedy);
         }
+    }
+}
+
+/// Compares two summaries, such as `2 revoked (1f0c9a3e)`. Lists only grow, so a longer one at a member
+/// shows an old copy of the folder.
+fn lacks(list: &str, wanted: &str) -> bool {
+    let len =
+        |summary: &str| summary.split(' ').next().and_then(|it| it.parse().ok()).unwrap_or(0u64);
+    list != wanted && len(list) <= len(wanted) && len(wanted) > 0
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn member_lacks_a_revocation_unless_its_list_is_equal_or_longer() {
+        let lists = ["none", "1 revoked (a)", "2 revoked (b)", "2 revoked (c)", "10 revoked (d)"];
+        assert_eq!(
+            lists.map(|it| super::lacks(it, "2 revoked (b)")),
+            [true, true, false, true, false]
+        );
+        assert_eq!(lists.map(|it| super::lacks(it, "none")), [false; 5]);
     }
 }

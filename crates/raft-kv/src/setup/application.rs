@@ -102,7 +102,10 @@ pub fn administrator(directory: &ClusterDirectory, plan: &Plan) -> Result<Client
 async fn create_user(client: &Client, options: &Options, grant: &Grant) -> Result<(), String> {
     let Options { name, directory, .. } = options;
     let failed = |error: Error| {
-        format!("cannot create the user {name}: {error}; check that the cluster runs, and retry")
+        format!(
+            "cannot create the user {name}: {error}. Check that the cluster runs and follows no \
+             other; after a failover, set --dir to the new primary's directory"
+        )
     };
     if !client.auth_status().await.map_err(failed)?.enabled {
         return Err("authentication has been disabled, so the certificate would have all rights; \
@@ -112,7 +115,7 @@ async fn create_user(client: &Client, options: &Options, grant: &Grant) -> Resul
     let rights = Rights::read(client, name).await.map_err(failed)?;
     let has_others = rights.check(name, grant, options.force)?;
     if rights.roles.is_none() {
-        require_earlier_keys_refused(client, directory, name).await?;
+        require_earlier_keys_refused(directory, name).await?;
     }
     rights.complete(client, name, grant).await.map_err(failed)?;
     if has_others {
@@ -128,28 +131,31 @@ async fn create_user(client: &Client, options: &Options, grant: &Grant) -> Resul
 /// Fails if a new user would give its rights to revoked certificates that a member still accepts. Warns
 /// of those that were never revoked.
 async fn require_earlier_keys_refused(
-    client: &Client,
     directory: &ClusterDirectory,
     name: &str,
 ) -> Result<(), String> {
     let ((_, lists), owner) = (directory.revocations()?, format!("client-{name}"));
     let earlier = issued::all(directory)?.into_iter().filter(|it| it.0 == owner);
     let (revoked, valid): (Vec<_>, Vec<_>) = earlier.partition(|it| lists.has(&it.1));
-    if !revoked.is_empty() {
-        let status = client
-            .cluster_status(false)
-            .await
-            .map_err(|error| format!("cannot check the members: {error}"))?;
-        let wanted = lists.summary();
+    let family = if revoked.is_empty() { Vec::new() } else { directory.family()? };
+    for (plan, directory) in family {
+        let wanted = directory.revocations()?.1.summary();
         let has_lists = |part: &MemberPart| {
             part.settings.iter().any(|it| it.flag == "client-crl-file" && it.value == wanted)
         };
-        if !status.members.iter().all(has_lists) {
+        let status = administrator(&directory, &plan)?.cluster_status(false).await;
+        if !status.is_ok_and(|it| it.members.iter().all(has_lists)) {
             return Err(format!(
-                "a member may still accept the revoked certificates of {name}; install all bundles \
-                 first, or choose another name"
+                "a member of {} may still accept the revoked certificates of {name}; install all \
+                 bundles first, or choose another name",
+                directory.dir.display()
             ));
         }
+    }
+    if let Some(gap) = issued::of_lost_ca(directory)? {
+        cli::print_error(format_args!(
+            "Warning: any earlier certificate of {name} has these rights too; {gap}."
+        ));
     }
     if !valid.is_empty() {
         cli::print_error(format_args!(

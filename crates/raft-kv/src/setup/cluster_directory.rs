@@ -17,7 +17,8 @@ use super::{issued, programs};
 use crate::cert::{Authority, DAYS, Pair, Subject, revocation_list};
 
 const PLAN: &str = "cluster.json";
-/// The file in the administrator's folder from which `status` knows the revocations.
+/// The file in the administrator's folder from which `status` knows the revocations, and the members
+/// that must have them.
 const SUMMARY: &str = "revoked.txt";
 const RENEWAL_DAYS: i64 = 180;
 
@@ -35,6 +36,8 @@ pub enum Renewal {
     Never,
     Due,
     All,
+    /// The certificates of the plan's last member, whose new machine must not share the key of a lost one.
+    NewMember,
 }
 
 impl ClusterDirectory {
@@ -80,9 +83,33 @@ impl ClusterDirectory {
         Ok(self.report(&self.write(wanted)?))
     }
 
-    /// Returns the directories of the other clusters of a pair.
-    pub fn partners(&self, plan: &Plan) -> Vec<ClusterDirectory> {
-        plan.partners.iter().map(|it| ClusterDirectory { dir: self.dir.join(it) }).collect()
+    /// Fails if [`ClusterDirectory::update`] would, and writes nothing.
+    pub fn check(&self, plan: &Plan) -> Result<(), String> {
+        self.all_files(plan, Renewal::Never).map(drop)
+    }
+
+    /// Returns this directory, and then those of all clusters that share its data, with their plans.
+    pub fn family(&self) -> Result<Vec<(Plan, ClusterDirectory)>, String> {
+        let mut all = vec![(self.plan()?, ClusterDirectory { dir: self.dir.clone() })];
+        let mut next = 0;
+        while let Some((plan, own)) = all.get(next) {
+            for dir in Vec::from_iter(plan.partners.iter().map(|it| own.dir.join(it))) {
+                let partner = ClusterDirectory { dir };
+                let plan = partner.plan().map_err(|_| {
+                    format!(
+                        "cannot read {}, the directory of a primary or standby. If it has moved, \
+                         repeat the standby's `raft-kv setup cluster` with --force. If that cluster is \
+                         gone, remove it from `partners` in cluster.json",
+                        partner.dir.display()
+                    )
+                })?;
+                if all.iter().all(|it| it.0.token != plan.token) {
+                    all.push((plan, partner));
+                }
+            }
+            next += 1;
+        }
+        Ok(all)
     }
 
     /// Returns the text of the revocation lists, and their content.
@@ -179,17 +206,24 @@ impl ClusterDirectory {
         let given = files::read_if_present(&path)?.unwrap_or_else(|| COMMON_TEMPLATE.to_owned());
         let common =
             given_settings::common(&given).map_err(|why| format!("{} {why}", path.display()))?;
-        all.push((folder_of("root").join(SUMMARY), format!("{}\n", lists.summary())));
+        if !plan.partners.is_empty() {
+            given_settings::check_in_pair(&given)
+                .map_err(|why| format!("{} {why}", path.display()))?;
+        }
+        all.push((
+            folder_of("root").join(SUMMARY),
+            format!("{}\n{}\n", lists.summary(), plan.endpoints()),
+        ));
         all.extend([(REVOKED.into(), revoked.clone()), (COMMON.into(), given)]);
         for user in self.names("app-", "") {
             all.extend(self.client_files(plan, &user, renewal)?);
         }
         for member in &plan.members {
             let name = PathBuf::from(format!("{}.bundle", member.name));
-            // A machine that takes the name and the address of a lost one must not share its key.
-            let present = self.bundle(&name, plan)?.filter(|it| {
-                it.member.host == member.host && it.member.replaces.len() >= member.replaces.len()
-            });
+            let is_new =
+                matches!(renewal, Renewal::NewMember) && plan.members.last() == Some(member);
+            let present =
+                self.bundle(&name, plan)?.filter(|it| it.member.host == member.host && !is_new);
             let follower = present.as_ref().and_then(|it| it.follower.clone());
             let follows = follower.is_some() || !plan.partners.is_empty();
             let pair =
@@ -206,6 +240,9 @@ impl ClusterDirectory {
                     .then(|| self.pair(follower, &Subject::root(), renewal))
                     .transpose()?,
             };
+            let whole = settings::of_member(&bundle, Path::new("member"), Path::new("data"))?;
+            given_settings::check_together(&whole)
+                .map_err(|why| format!("{} {why}", path.display()))?;
             all.push((name, bundle.encode()));
         }
         all.push((PLAN.into(), format!("{:#}\n", plan.encode())));
@@ -239,7 +276,7 @@ impl ClusterDirectory {
         renewal: Renewal,
     ) -> Result<Pair, String> {
         let is_kept = |pair: &Pair| match renewal {
-            Renewal::Never => true,
+            Renewal::Never | Renewal::NewMember => true,
             Renewal::Due => pair.is_valid_in(RENEWAL_DAYS),
             Renewal::All => false,
         };

@@ -1,8 +1,9 @@
 //! Checks the settings that an operator writes: for all members, for one member, and for the archive.
 
+use server::settings::Config;
 use server::settings::flags::{self, Invocation};
 
-use super::settings::{assignments, parse};
+use super::settings::{COMMON_HEADING, assignments, parse};
 
 /// The file with the settings for all members, and its first content.
 pub const COMMON: &str = "settings.env";
@@ -19,6 +20,14 @@ const IDENTITY: [&str; 5] =
     ["ETCD_NAME", "ETCD_DATA_DIR", "ETCD_INITIAL_CLUSTER", "ETCD_JOIN", "ETCD_CONFIG_FILE"];
 /// Variables that only the bundle may set, because a restore on a new machine has no other source.
 const BACKUP: [&str; 2] = ["ETCD_BACKUP_URL", "ETCD_BACKUP_KEY_FILE"];
+/// Variables of both ports with which a member would accept other certificates than those of `setup`.
+const TLS: [&str; 5] = [
+    "ETCD_CERT_FILE",
+    "ETCD_KEY_FILE",
+    "ETCD_TRUSTED_CA_FILE",
+    "ETCD_CLIENT_CERT_AUTH",
+    "ETCD_CERT_ALLOWED_CN",
+];
 const LISTS: [&str; 2] = ["ETCD_CLIENT_CRL_FILE", "ETCD_PEER_CRL_FILE"];
 const APPEND_LIST: &str = "Append your revocation list, in PEM, to revoked.crl beside cluster.json, \
                            and run `raft-kv setup renew`";
@@ -26,37 +35,86 @@ const APPEND_LIST: &str = "Append your revocation list, in PEM, to revoked.crl b
 /// Returns the settings for all members as lines of a member's settings, or the fault of their file.
 pub fn common(text: &str) -> Result<String, String> {
     let variables = parse(text);
-    for &(name, value) in &variables {
+    for (nth, &(name, value)) in variables.iter().enumerate() {
+        let meant = format!("ETCD_{}", name.to_ascii_uppercase().trim_start_matches("ETCD_"));
+        let of_side = name.replace("ETCD_PEER_", "ETCD_");
         let why = match name {
             _ if !is_assignment(name, value) => {
-                return Err("must have only lines such as ETCD_MEMORY_LIMIT=4GiB, with no comment after a value".into());
+                return Err(format!(
+                    "must have only lines such as ETCD_MEMORY_LIMIT=4GiB, with no comment after a \
+                     value; correct that of {name:?}"
+                ));
             }
-            _ if IDENTITY.contains(&name) || is_address(name) => {
-                "`raft-kv setup cluster` sets that for each member"
+            _ if variables[..nth].iter().any(|it| it.0 == name) => {
+                return Err(format!("sets {name} twice; remove one line"));
             }
+            _ if IDENTITY.contains(&name)
+                || is_address(name)
+                || TLS.contains(&of_side.as_str()) =>
+            {
+                "`raft-kv setup cluster` sets that for each member".to_owned()
+            }
+            _ if name.ends_with("_FORCE_NEW_CLUSTER") => "That would split the cluster".to_owned(),
             _ if BACKUP.contains(&name) || name.starts_with("AWS_") => {
-                "Give the backup to `raft-kv setup cluster --force`"
+                "Give the backup to `raft-kv setup cluster --force`".to_owned()
             }
-            _ if LISTS.contains(&name) => APPEND_LIST,
-            _ => continue,
+            _ if LISTS.contains(&name) => APPEND_LIST.to_owned(),
+            _ if name != meant && warnings_of(&meant, value).is_ok_and(|it| it.is_empty()) => {
+                format!("Write {meant}")
+            }
+            _ => match warnings_of(name, value)?.first() {
+                Some(warning) => return Err(format!("must be corrected: {warning}")),
+                None => continue,
+            },
         };
         return Err(format!("must not set {name}. {why}"));
     }
-    if let Some((name, _)) =
-        variables.iter().find(|(name, _)| variables.iter().filter(|it| it.0 == *name).count() > 1)
-    {
-        return Err(format!("sets {name} twice; remove one line"));
-    }
-    for &(name, value) in &variables {
-        let read = flags::read([], [(name.to_owned(), value.to_owned())]);
-        match read.map_err(|error| format!("has an invalid {name}: {error}"))? {
-            Invocation::Run(given) if !given.warnings.is_empty() => {
-                return Err(format!("must be corrected: {}", given.warnings.join("; ")));
-            }
-            _ => {}
-        }
-    }
     assignments("", &variables)
+}
+
+/// Fails if the settings for all members would override the credentials within a pair of clusters.
+pub fn check_in_pair(text: &str) -> Result<(), String> {
+    let is_of_source = |name: &str| name.starts_with("ETCD_FOLLOW") && name != "ETCD_FOLLOW_RELAY";
+    match parse(text).into_iter().find(|it| is_of_source(it.0)) {
+        Some((name, _)) => Err(format!(
+            "sets {name}, but the bundles of a primary and its standby have their own credentials; \
+             remove the ETCD_FOLLOW lines"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Fails if a member with the settings in `whole` would not start, and one without the common ones
+/// would. The latter can fail because this is not the member's machine.
+pub fn check_together(whole: &str) -> Result<(), String> {
+    let start = |text: &str| {
+        let variables = parse(text).into_iter().map(|(name, value)| (name.into(), value.into()));
+        match flags::read([], variables).map_err(|error| error.to_string())? {
+            Invocation::Run(given) => {
+                Config::new(&given).map(drop).map_err(|error| error.to_string())
+            }
+            _ => Ok(()),
+        }
+    };
+    match whole.split_once(COMMON_HEADING) {
+        Some((own, common)) if start(own).is_ok() => {
+            let is_kept = |line: &&str| {
+                parse(common).iter().all(|it| !line.starts_with(&format!("{}=", it.0)))
+            };
+            let own = Vec::from_iter(own.lines().filter(is_kept)).join("\n");
+            start(&format!("{own}\n{common}"))
+                .map_err(|why| format!("would keep the members from starting: {why}"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn warnings_of(name: &str, value: &str) -> Result<Vec<String>, String> {
+    match flags::read([], [(name.to_owned(), value.to_owned())]) {
+        Ok(Invocation::Run(given)) => Ok(given.warnings),
+        Ok(_) => Ok(Vec::new()),
+        Err(error) => Err(format!("has an invalid {name}: {error}")),
+    }
 }
 
 /// Returns the credentials of the archive as lines of a member's settings, or the fault of their file.
@@ -131,6 +189,9 @@ mod tests {
             ("ETCD_PRE_VOTE=true\nETCD_PRE_VOTE=false", Err("twice")),
             ("ETCD_PRE_VOTE=true # why", Err("no comment")),
             ("--pre-vote", Err("only lines")),
+            ("memory_limit=4GiB", Err("Write ETCD_MEMORY_LIMIT")),
+            ("ETCD_PEER_CLIENT_CERT_AUTH=false", Err("each member")),
+            ("ETCD_FORCE_NEW_CLUSTER=true", Err("split")),
             ("ETCD_NAME=m1", Err("each member")),
             ("ETCD_LISTEN_CLIENT_URLS=https://0.0.0.0:2379", Err("each member")),
             ("ETCD_BACKUP_URL=file:///mnt/a", Err("--force")),

@@ -5,6 +5,7 @@ use std::net::{TcpListener, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 
 use archive::Archive;
+use replica::FeatureLevel;
 use server::parsers::Revocations;
 use server::{DataDir, RestoreTarget};
 use snapshot::HashCheck;
@@ -21,6 +22,14 @@ use crate::snapshots::read_dataset;
 
 /// The installed file that identifies the cluster.
 pub const TOKEN: &str = "cluster-token";
+const WOULD_FOUND: &str = "the member would found an empty cluster, so nothing was installed. Start the \
+    other members and retry, or add --restore if they are lost. Give a new cluster its own --backup-url \
+    with `raft-kv setup cluster --force`";
+const MAY_BE_FOREIGN: &str = "nothing was installed. Give a new cluster its own --backup-url with \
+    `raft-kv setup cluster --force`, or add --force if that backup is this cluster's";
+const RESTORED_IN_PAIR: &str = "This cluster now accepts writes, and so may the other one of its pair. To \
+    make it a standby, run\n`raft-kv follow fence`, and then `raft-kv follow restart URLS`. To keep an \
+    earlier primary fenced, run\n`raft-kv follow promote --source-lost --force --old-primary=URLS`.\n";
 
 /// The arguments of `setup install`.
 #[derive(Debug, clap::Args)]
@@ -124,7 +133,9 @@ impl Installation<'_> {
             self.check_archive()?;
         }
         if matches!(start, Start::Found(_)) {
-            self.check_archive_is_unused()?;
+            self.check_archive_is_unused(WOULD_FOUND)?;
+        } else if options.snapshot.is_some() && !is_installed && !options.force {
+            self.check_archive_is_unused(MAY_BE_FOREIGN)?;
         }
 
         // The data may have been put there by root.
@@ -137,19 +148,27 @@ impl Installation<'_> {
         let outcome = self.prepare_data(start)?;
         files::write(&wanted, machine.readers())?;
         files::write(drop_in.as_slice(), Readers::All)?;
-        let (name, folder) = (&bundle.member.name, machine.folder.display());
-        let mut report = format!("Installed {name} in {folder}; it {outcome}.\n");
-        if (has_new_settings || has_new_key) && machine.is_serving() {
-            report += "The changed settings apply after `systemctl restart raft-kv`.\n";
-        }
-        crate::backup::print(report)?;
+        self.report(outcome, has_new_settings || has_new_key)?;
         if options.root.is_some() {
+            let folder = machine.folder.display();
             return Ok(format!(
                 "Run `raft-kv server` with the variables of member.env and join.env in {folder}.\n"
             ));
         }
         machine.start()?;
         readiness::wait(machine, bundle, may_found)
+    }
+
+    fn report(&self, outcome: &str, needs_restart: bool) -> Result<(), String> {
+        let (name, folder) = (&self.bundle.member.name, self.machine.folder.display());
+        let mut report = format!("Installed {name} in {folder}; it {outcome}.\n");
+        if needs_restart && self.machine.is_serving() {
+            report += "The changed settings apply after `systemctl restart raft-kv`.\n";
+        }
+        if self.options.intent() == Intent::Restore && self.bundle.follower.is_some() {
+            report += RESTORED_IN_PAIR;
+        }
+        crate::backup::print(report)
     }
 
     /// Checks that the machine can take the bundle's identity. Returns whether it has had a bundle
@@ -271,16 +290,13 @@ impl Installation<'_> {
     }
 
     /// A reinstalled machine looks like a new one, so only the archive shows that a cluster has run.
-    fn check_archive_is_unused(&self) -> Result<(), String> {
+    fn check_archive_is_unused(&self, refusal: &str) -> Result<(), String> {
         let Some(url) = &self.bundle.plan.backup_url else { return Ok(()) };
         let arguments = ["setup", "check-backup", "--unused", url.as_str()];
         if self.run_as_service(&arguments.map(str::to_owned))? {
             return Ok(());
         }
-        Err("the member would found an empty cluster, so nothing was installed. Start the other \
-             members and retry, or add --restore if they are lost. Give a new cluster its own \
-             --backup-url with `raft-kv setup cluster --force`"
-            .to_owned())
+        Err(refusal.to_owned())
     }
 
     /// Writes the data directory, if the member begins with data. Returns the end of the report's
@@ -338,6 +354,8 @@ impl Installation<'_> {
             );
             dataset.auth = first_state().auth;
         }
+        // No earlier release has run this data of etcd, so no way back needs a lower level.
+        dataset.source_level = dataset.source_level.filter(|it| *it != FeatureLevel::FIRST);
         self.own_data_dir()?;
         CheckedTarget::bumped(target).write(dataset, &time, Ok(0))
     }

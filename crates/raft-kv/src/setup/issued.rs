@@ -10,12 +10,30 @@ use crate::cert::Pair;
 
 /// Has a line for each certificate that the directory has had before a change.
 const RECORD: &str = "issued.txt";
+/// Has the CAs of a lost directory, whose record is lost too.
+pub const LOST_CA: &str = "lost-ca.crt";
 
 /// The owner of a certificate, as `member-NAME` or `client-NAME`, and its serial number.
 pub type Issued = BTreeSet<(String, Vec<u8>)>;
 
-/// Returns the certificates that are in the directory.
+/// Returns the certificates in use, which are those in the directory.
 pub fn present(directory: &ClusterDirectory) -> Result<Issued, String> {
+    in_files(directory, false)
+}
+
+/// Returns a warning if the directory was rebuilt, and still trusts a CA whose certificates it does
+/// not know.
+pub fn of_lost_ca(directory: &ClusterDirectory) -> Result<Option<&'static str>, String> {
+    let (lost, trusted) = (files::read_if_present(&directory.dir.join(LOST_CA))?, directory.ca()?);
+    let is_trusted =
+        |lost: &String| lost.split("-----").any(|it| it.len() > 100 && trusted.contains(it));
+    Ok(lost.filter(is_trusted).map(|_| {
+        "certificates from before `setup rebuild` are unknown, and stay valid until you remove the \
+         old CA as docs/certificates.md describes"
+    }))
+}
+
+fn in_files(directory: &ClusterDirectory, with_copies: bool) -> Result<Issued, String> {
     let mut pairs: Vec<(String, Option<Pair>)> = Vec::new();
     for user in directory.names("app-", "").into_iter().chain(["root".to_owned()]) {
         pairs.push((format!("client-{user}"), directory.present_pair(&user)?));
@@ -25,6 +43,9 @@ pub fn present(directory: &ClusterDirectory) -> Result<Issued, String> {
         let Ok(bundle) = Bundle::read(&directory.dir.join(format!("{name}.bundle"))) else {
             continue;
         };
+        if bundle.member.name != name && !with_copies {
+            continue;
+        }
         let owner = format!("member-{}", bundle.member.name);
         pairs.extend([(owner.clone(), Some(bundle.pair)), (owner, bundle.follower)]);
     }
@@ -36,7 +57,7 @@ pub fn present(directory: &ClusterDirectory) -> Result<Issued, String> {
 
 /// Returns those and all earlier ones.
 pub fn all(directory: &ClusterDirectory) -> Result<Issued, String> {
-    let (path, mut all) = (directory.dir.join(RECORD), present(directory)?);
+    let (path, mut all) = (directory.dir.join(RECORD), in_files(directory, true)?);
     for line in
         files::read_if_present(&path)?.unwrap_or_default().lines().filter(|it| !it.is_empty())
     {

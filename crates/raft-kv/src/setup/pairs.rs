@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::cluster_directory::{ClusterDirectory, Renewal};
 use super::files::{self, Files, with_sections_of};
-use super::given_settings::COMMON;
+use super::given_settings::{self, COMMON};
 use super::plan::Plan;
 use super::settings::REVOKED;
 
@@ -29,6 +29,9 @@ impl Primary {
             );
         }
         plan.check_beside(&self.plan)?;
+        let path = self.directory.dir.join(COMMON);
+        given_settings::check_in_pair(&files::read_if_present(&path)?.unwrap_or_default())
+            .map_err(|why| format!("{} {why}", path.display()))?;
         if plan.shared_names.is_empty() {
             plan.shared_names.clone_from(&self.plan.shared_names);
         }
@@ -52,9 +55,7 @@ impl Primary {
     pub fn link(mut self, standby: &ClusterDirectory) -> Result<String, String> {
         let plan = standby.plan()?;
         add_partner(&mut self.plan, &self.directory.dir, &standby.dir)?;
-        if self.plan.shared_names.is_empty() {
-            self.plan.shared_names.clone_from(&plan.shared_names);
-        }
+        self.plan.shared_names.clone_from(&plan.shared_names);
         let mut report = String::new();
         for (own, other, plan) in
             [(standby, &self.directory, &plan), (&self.directory, standby, &self.plan)]
@@ -84,6 +85,17 @@ impl Primary {
     }
 }
 
+/// Gives the other clusters the shared names of this one, and returns a report.
+pub fn share_names(directory: &ClusterDirectory) -> Result<String, String> {
+    let (mut family, mut report) = (directory.family()?, String::new());
+    let (own, _) = family.remove(0);
+    for (plan, partner) in family.into_iter().filter(|it| it.0.shared_names != own.shared_names) {
+        let shared_names = own.shared_names.clone();
+        report += &partner.update(&Plan { shared_names, ..plan }, Renewal::Never)?;
+    }
+    Ok(report)
+}
+
 /// Adds a directory to the plan of another. Siblings may be moved together.
 fn add_partner(plan: &mut Plan, own: &Path, other: &Path) -> Result<(), String> {
     let whole = |path: &Path| {
@@ -94,6 +106,8 @@ fn add_partner(plan: &mut Plan, own: &Path, other: &Path) -> Result<(), String> 
     let sibling = other.file_name().filter(|_| own.parent() == other.parent());
     let path = sibling.map_or_else(|| other.clone(), |name| Path::new("..").join(name));
     let path = path.to_str().ok_or("the names of the directories must be UTF-8")?.to_owned();
+    // A directory that has moved is named again.
+    plan.partners.retain(|it| own.join(it).exists());
     if !plan.partners.contains(&path) {
         plan.partners.push(path);
     }

@@ -10,6 +10,7 @@ use super::cluster_directory::ClusterDirectory;
 use super::files::{self, Files, with_sections_of};
 use super::given_settings::{COMMON, COMMON_TEMPLATE};
 use super::install::TOKEN;
+use super::issued::LOST_CA;
 use super::plan::{Member, Plan};
 use super::settings::{self, COMMON_HEADING, REVOKED};
 use crate::cert::{Authority, Pair, Subject};
@@ -37,14 +38,16 @@ pub fn run(Options { folders, directory }: &Options) -> Result<String, String> {
     let members = bundles.iter().map(|it| it.member.clone()).collect();
     let Plan { members, .. } = Plan::new(members, None, String::new())?;
     let (plan, new) = (Plan { members, ..first.plan.clone() }, Authority::generate()?);
+    for folder in folders {
+        warn_of_missing(&files::read(&folder.join("member.env"))?, &plan);
+    }
     let merged = |of: fn(&Bundle) -> Option<&String>| {
         bundles.iter().filter_map(of).cloned().reduce(|all, it| with_sections_of(&all, &it))
     };
+    let lost = merged(|it| Some(&it.ca)).unwrap_or_default();
     let mut all: Files = vec![
-        (
-            "ca.crt".into(),
-            with_sections_of(&merged(|it| Some(&it.ca)).unwrap_or_default(), &new.certificate),
-        ),
+        ("ca.crt".into(), with_sections_of(&lost, &new.certificate)),
+        (LOST_CA.into(), lost),
         ("ca.key".into(), new.key),
         (COMMON.into(), format!("{COMMON_TEMPLATE}{}", first.common)),
     ];
@@ -101,4 +104,17 @@ fn installed(folder: &Path) -> Result<Bundle, String> {
         follower: value("ETCD_FOLLOW_CERT").map(|_| pair("follow")).transpose()?,
         plan,
     })
+}
+
+/// Warns of each member that these settings join, and that the plan lacks.
+fn warn_of_missing(settings: &str, plan: &Plan) {
+    let joined = settings::parse(settings).into_iter().filter(|it| it.0 == "ETCD_JOIN");
+    for url in joined.flat_map(|it| it.1.split(',')) {
+        if plan.members.iter().all(|it| it.peer_url() != url) {
+            cli::print_error(format_args!(
+                "Warning: no folder is of the member at {url}. If that still runs, remove the new \
+                 directory, and repeat the command with its folder."
+            ));
+        }
+    }
 }

@@ -39,16 +39,7 @@ struct Effect {
 
 /// Changes the directories of a pair, and then the running cluster. Returns a report.
 pub fn run(options: &Options) -> Result<String, String> {
-    let own = ClusterDirectory { dir: options.directory.dir.clone() };
-    let plan = own.plan()?;
-    let mut pair = Vec::new();
-    for partner in own.partners(&plan) {
-        let missing = |why| {
-            format!("{why}. If that cluster is gone, remove it from `partners` in cluster.json")
-        };
-        pair.push((partner.plan().map_err(missing)?, partner));
-    }
-    pair.insert(0, (plan, own));
+    let pair = options.directory.family()?;
     let (mut all, mut present) = (Issued::new(), Issued::new());
     for (nth, (_, directory)) in pair.iter().enumerate() {
         // The clusters share their users, but two members may have one name.
@@ -56,19 +47,39 @@ pub fn run(options: &Options) -> Result<String, String> {
         all.extend(issued::all(directory)?.into_iter().filter(counts));
         present.extend(issued::present(directory)?.into_iter().filter(counts));
     }
-    let effect = decide(options, &pair[0].0, &all, &present)?;
+    let mut gap = None;
+    for (plan, directory) in &pair {
+        directory.check(plan).map_err(|why| format!("nothing was revoked, because {why}"))?;
+        gap = gap.or(issued::of_lost_ca(directory)?);
+    }
+    let effect = decide(options, &pair[0].0, &all, &present).map_err(|why| {
+        gap.map_or(why.clone(), |gap| {
+            format!("{why}. The {gap}. `raft-kv user delete` ends a user's access to keys")
+        })
+    })?;
     let mut report = String::new();
     for (nth, (plan, directory)) in pair.iter().enumerate() {
         report += &apply(&effect, directory, plan, nth == 0)?;
     }
-    report += &format!("\nRevoked {} certificates of {}.", effect.serials.len(), options.name);
-    if let Some(user) = effect.owner.strip_prefix("client-").filter(|_| effect.is_removed) {
-        delete_user(&pair, user)?;
-        report += " Its user is deleted, so it has no access to any key.";
+    let name = &options.name;
+    report += &format!("\nRevoked certificates of {name}: {}.", effect.serials.len());
+    match (effect.owner.strip_prefix("client-"), effect.is_removed) {
+        (Some(user), true) => {
+            delete_user(&pair, user)?;
+            report += " Its user is deleted, so it has no access to any key.";
+        }
+        (None, false) => {
+            report += " It keeps its latest one, because cluster.json lists it.\nIf it was removed, drop \
+                       it with `raft-kv setup cluster --force`, and repeat this command.";
+        }
+        (Some(_), false) => report += " It keeps its latest one.",
+        (None, true) => {}
     }
-    Ok(report
-        + "\nInstall all bundles with `raft-kv setup install --force BUNDLE`. The members then close \
-           its\nconnections, and refuse new ones. `raft-kv status` fails until then.\n")
+    report += "\nInstall all bundles with `raft-kv setup install --force BUNDLE`. The members then \
+               refuse these\ncertificates, also on open connections. `raft-kv status` fails until then.\n";
+    let Some(gap) = gap else { return Ok(report) };
+    crate::backup::print(report)?;
+    Err(format!("{name} may have further certificates: {gap}"))
 }
 
 fn decide(
@@ -144,7 +155,7 @@ fn apply(
     directory.update(plan, Renewal::Never)
 }
 
-/// Deletes a user at the cluster of the pair that accepts the change.
+/// Deletes a user at each cluster that accepts the change, because one may be a detached copy.
 fn delete_user(pair: &[(Plan, ClusterDirectory)], user: &str) -> Result<(), String> {
     let mut errors = Vec::new();
     for (plan, directory) in pair {
@@ -153,10 +164,10 @@ fn delete_user(pair: &[(Plan, ClusterDirectory)], user: &str) -> Result<(), Stri
                 .await
                 .map_err(|it| it.to_string())
         });
-        match deleted {
-            Ok(()) => return Ok(()),
-            Err(error) => errors.push(error),
-        }
+        errors.extend(deleted.err());
+    }
+    if errors.len() < pair.len() {
+        return Ok(());
     }
     Err(format!(
         "the bundles have the revocation, but the user {user} could not be deleted: {}. Install the \

@@ -315,17 +315,15 @@ fn security_flags(given: &Flags) -> Vec<(&'static str, String)> {
     let is_set = |flag: &'static str| {
         (flag, if given.value(flag).is_empty() { "none" } else { "set" }.to_owned())
     };
-    let is_on = |flag: &'static str| (flag, given.is_on(flag).to_string());
     let names = |flag: &'static str| {
         let names = given.value(flag).split(',').map(str::trim).filter(|it| !it.is_empty());
         (flag, summary(names.map(Vec::from), "allowed"))
     };
-    let mut all = Vec::from(["audit-log", "follow-cert", "follow-user"].map(is_set));
-    all.extend(["audit-log-reads", "peer-client-cert-auth"].map(is_on));
-    all.extend(
-        ["client-cert-allowed-cn", "client-cert-allowed-hostname", "peer-cert-allowed-cn"]
-            .map(names),
-    );
+    // Each member may list only the others in `--peer-cert-allowed-cn`.
+    let mut all =
+        Vec::from(["audit-log", "follow-cert", "follow-user", "peer-cert-allowed-cn"].map(is_set));
+    all.push(("audit-log-reads", given.is_on("audit-log-reads").to_string()));
+    all.extend(["client-cert-allowed-cn", "client-cert-allowed-hostname"].map(names));
     all
 }
 

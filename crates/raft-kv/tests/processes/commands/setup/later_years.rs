@@ -140,7 +140,10 @@ fn standby_with_a_ca_of_its_own_fails_its_status_until_the_two_are_joined() {
     site.prints("standby/admin", &format!("follow start {}", site.url("m1")), true, "Following");
     site.until_prints("standby/admin", "status", false, "would refuse the primary's clients");
     site.setup(&format!("{standby} --standby-of raft-kv-cluster"), false, "add --force");
-    site.setup(&format!("{standby} --standby-of raft-kv-cluster --force"), true, "app-shop/ca.crt");
+    let joined = format!("{standby} --standby-of raft-kv-cluster --force");
+    site.setup(&joined, false, "remove the ETCD_FOLLOW lines");
+    fs::remove_file(site.path("standby/settings.env")).unwrap();
+    site.setup(&joined, true, "app-shop/ca.crt");
     site.setup("install standby/s1.bundle --root s1 --force", true, "keeps its data");
     site.until_prints("standby/admin", "status", true, "No problems");
     site.prints(SHOP, &format!("--endpoints={} get /shop/key", site.url("s1")), true, "");
@@ -152,7 +155,17 @@ fn revocation_covers_earlier_certificates_and_outlasts_a_new_user_of_that_name()
     site.copy(SHOP, "leaked");
     site.setup("renew --force", true, "app-shop");
     site.copy("raft-kv-cluster/m1.bundle", "earlier.bundle");
-    site.setup("revoke shop", true, "Revoked 2 certificates");
+    for (line, text) in [
+        ("ETCD_MEMORY_LIMT=1GiB", "nothing was revoked"),
+        ("ETCD_MEMORY_LIMIT=lots", "from starting"),
+        ("ETCD_HEARTBEAT_INTERVAL=500", "from starting"),
+    ] {
+        fs::write(site.path("raft-kv-cluster/settings.env"), line).unwrap();
+        site.setup("revoke shop", false, text);
+        assert!(site.path(SHOP).exists());
+    }
+    fs::remove_file(site.path("raft-kv-cluster/settings.env")).unwrap();
+    site.setup("revoke shop", true, "certificates of shop: 2.");
     site.prints("leaked", "get /shop/key", false, "permission denied");
     site.prints(ADMIN, "status", false, "setup revoke");
     site.setup("app shop", false, "install all bundles first");
@@ -177,6 +190,31 @@ fn rebuilt_folder_administers_the_running_cluster() {
     site.setup("app shop", true, "app-shop");
     for folder in ["deployed", SHOP] {
         site.prints(folder, "put /shop/key 1", true, "OK");
+    }
+    site.setup("revoke shop", false, "may have further certificates");
+    site.prints("deployed", "get /shop/key", false, "permission denied");
+}
+
+#[test]
+fn shared_name_and_revocation_reach_all_standbys() {
+    let (site, m1) = (Site::new(), member("m1"));
+    site.setup(&format!("cluster {m1}"), true, "m1.bundle");
+    for name in ["b", "c"] {
+        let standby = format!("cluster {} --dir {name} --standby-of raft-kv-cluster", member(name));
+        site.setup(&standby, true, "follow start");
+    }
+    site.setup(&format!("cluster {m1} --shared-name db.example.com --force"), true, "c/c.bundle");
+    site.setup("renew --force --dir b", true, "b.bundle");
+    site.setup("revoke root --dir b", true, "c/c.bundle");
+}
+
+#[test]
+fn each_replacement_at_the_same_address_gets_a_new_key() {
+    let (site, m2) = (Site::new(), member("m2"));
+    site.setup(&format!("cluster {m2} {}", member("m1")), true, "m2.bundle");
+    for count in 1..=2 {
+        site.setup(&format!("member {m2} --replace m2"), true, "m2.bundle");
+        site.setup("revoke m2", true, &format!("m2: {count}. It keeps its latest one"));
     }
 }
 
