@@ -37,10 +37,11 @@ power_off() {
     unset "init[$1]"
 }
 
-# has_booted MACHINE NSPAWN_PID
+# has_booted MACHINE NSPAWN_PID: a member that waits for a majority keeps the boot from ending.
 has_booted() {
     init[$1]="$(pgrep --parent "$2" --exact systemd)" &&
-        [[ "$(on "$1" systemctl is-system-running)" =~ ^(running|degraded)$ ]]
+        [[ "$(on "$1" systemctl is-system-running)" =~ ^(running|degraded)$ ||
+            "$(property "$1" ActiveState)" = activating ]]
 }
 
 # on MACHINE COMMAND...: runs a shell command on a machine.

@@ -99,7 +99,7 @@ is_settled() {
 
 # resolve N...: lets the shared name lead to these machines.
 resolve() {
-    printf '10.0.0.%s db.example.com\n' "$@" >"$folder/hosts"
+    { echo 127.0.0.1 localhost && printf '10.0.0.%s db.example.com\n' "$@"; } >"$folder/hosts"
 }
 
 options_of() {
@@ -298,7 +298,7 @@ lost_folder_is_rebuilt() {
     rm -r raft-kv-cluster
     step rebuild 's/m3/m4/'
     step install
-    raft-kv setup app shop --prefix /shop/
+    wait_until raft-kv setup app shop --prefix /shop/
     step standby '/^for/,/^done/d; s/--dir/--force --dir/'
     step install
     install_at_the_standby
