@@ -17,16 +17,15 @@ deploy_application() {
     ln -sfn "$copy" "$folder/shop"
 }
 
-start_application() {
+start_reading() {
     deploy_application
     touch "$folder"/{acknowledged,events,leaks}
     # A restore or a failover ends a watch, and a real application would then list again.
     while sleep 1; do as "$folder/shop" watch --prefix /shop/ >>"$folder/events" || true; done 2>/dev/null &
     while sleep 1; do as "$folder/shop" get /secret >>"$folder/leaks" || true; done 2>/dev/null &
-    resume_writing
 }
 
-resume_writing() {
+start_writing() {
     rm -f "$folder/paused"
     local key
     until [ -e "$folder/paused" ]; do

@@ -180,8 +180,9 @@ data_moves_in_from_an_etcd_without_users() {
         --advertise-client-urls="$url" >"$folder/etcd.log" 2>&1 &
     etcd=$!
     wait_until env -i "$program" --endpoints="$url" put /secret hidden
-    start_application
+    start_reading
     step follow-etcd 's/.*relay on/application_is_confined; &/'
+    start_writing
     application_works
     env -i "$program" --endpoints="$url" get --prefix /shop/mark | grep . >/dev/null
     step promote-etcd
@@ -328,7 +329,7 @@ standby_takes_over() {
     wait_until step fail-over
     primary=(11 12 13) primary_folder=raft-kv-standby
     resolve 11 12 13
-    resume_writing
+    start_writing
 }
 
 backup_is_restored() {
@@ -338,7 +339,7 @@ backup_is_restored() {
     history="$(raft-kv backup list | sed -n 's/^history \([^,]*\),.*/\1/p' | tail -1)"
     step restore "s/0\.([123]) (.*) m[123]/0.1\1 \2 m1\1/; s/--restore/& --history $history/
         /m12.bundle/i needs_operator 'the endpoint https://10.0.0.13:2379'"
-    resume_writing
+    start_writing
 }
 
 chapters=(
