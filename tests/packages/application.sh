@@ -9,19 +9,27 @@ as() (
     exec "$program" "${@:2}"
 )
 
-# Gives the application the latest folder, which each of its commands reads.
+# Gives the application the latest folder, which each of its commands reads, and restarts its watch.
 deploy_application() {
     local copy
     copy="$(mktemp -d -p "$folder")"
     cp -r raft-kv-cluster/app-shop/. "$copy"
     ln -sfn "$copy" "$folder/shop"
+    [ ! -e "$folder/watcher" ] || kill "$(cat "$folder/watcher")" 2>/dev/null || true
 }
+
+watch_keys() (
+    echo "$BASHPID" >"$folder/watcher"
+    # shellcheck source=/dev/null
+    source "$folder/shop/client.env"
+    exec "$program" watch --prefix /shop/
+)
 
 start_reading() {
     deploy_application
     touch "$folder"/{acknowledged,events,leaks}
     # A restore or a failover ends a watch, and a real application would then list again.
-    while sleep 1; do as "$folder/shop" watch --prefix /shop/ >>"$folder/events" || true; done 2>/dev/null &
+    while sleep 1; do watch_keys >>"$folder/events" || true; done 2>/dev/null &
     while sleep 1; do as "$folder/shop" get /secret >>"$folder/leaks" || true; done 2>/dev/null &
 }
 
