@@ -60,9 +60,11 @@ fn dependencies_point_one_way() {
 }
 
 #[test]
-fn replica_has_no_import_cycle() {
-    let found = xtask::import_cycles::check(&shipped(&["replica"]));
-    none(found, "move the shared type into a file below both of its users");
+fn replica_and_follow_have_no_import_cycle() {
+    for name in ["replica", "follow"] {
+        let found = xtask::import_cycles::check(&shipped(&[name]));
+        none(found, "move the shared type into a file below both of its users");
+    }
 }
 
 #[test]
