@@ -26,12 +26,15 @@ fn pair_with_c965d5f4_switches_over_and_fails_over_in_both_directions() {
                 assert!(new.succeeds("follow detach --dry-run").await.contains("fences this copy"));
             }
         }
-        for _ in 0..2 {
+        // A primary that has run `follow stop` finds no successor when it returns in the next round.
+        for stops in [true, false, false, true] {
             // The names stand for the roles from here on.
             new.kill();
             old.succeeds("follow promote --source-lost --yes").await;
-            // Only the returning primary can then find the other.
-            old.succeeds("follow stop").await;
+            if stops {
+                // Only the returning primary can then find the other.
+                old.succeeds("follow stop").await;
+            }
             new.start();
             new.until_state("fenced").await;
             new.succeeds("follow restart --yes").await;
