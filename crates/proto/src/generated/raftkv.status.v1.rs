@@ -121,7 +121,9 @@ pub struct MemberPart {
     /// The certificates of connected clients that are due for renewal. For
     /// administrators.
     #[prost(message, repeated, tag = "14")]
-    pub expiring_clients: ::prost::alloc::vec::Vec<crate::monitor::Certificate>,
+    pub expiring_clients: ::prost::alloc::vec::Vec<
+        crate::monitor::Certificate,
+    >,
     /// The reason why this standby would refuse the clients of its source; otherwise
     /// empty.
     #[prost(string, tag = "15")]
