@@ -54,7 +54,11 @@ impl World {
         self.life().side(standby).history = Default::default();
         self.replace_cluster(standby, &Machine::new().drawing(self.below(u64::MAX)));
         self.note_changes(&[Instant::now()]);
-        self.must(standby, Order::StartWithUrls).await;
+        // A client may have written to the new cluster already.
+        if self.any_host(standby).order(Order::StartWithUrls).await.unwrap().is_err() {
+            self.must(standby, Order::Fence).await;
+            self.must(standby, Order::RestartWithUrls).await;
+        }
         // Production cannot know that a standby with another id has replaced its old source.
         let _ = self.any_host(standby.other()).order(Order::Stop).await;
     }
