@@ -44,7 +44,15 @@ impl World {
             self.reach("advice leads to a primary");
             self.until_steady().await;
         }
-        let primary = sides.into_iter().find(|side| self.accepts_writes(*side));
+        let withdrawn_for = sides.into_iter().find(|side| {
+            let (own, other) = (self.cluster(*side), self.cluster(side.other()));
+            own.following().successor().is_some_and(|it| it.cluster == other.id.get())
+                && other.following().detached_at() > 0
+        });
+        if let Some(side) = withdrawn_for {
+            self.obey(side, &[("follow unfence", Order::Unfence)]).await;
+        }
+        let primary = withdrawn_for.into_iter().chain(sides).find(|it| self.accepts_writes(*it));
         let standby = primary.expect("the primary stays").other();
         if self.accepts_writes(standby) {
             // After a restore or `follow stop` neither cluster watches the other, as the monitor checks.
