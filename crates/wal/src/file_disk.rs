@@ -238,23 +238,30 @@ fn create_directories(path: &Path) -> io::Result<()> {
 
 impl Disk for FileDisk {
     type File = DiskFileHandle;
-    type Lock = File;
+    /// The directory, and its `LOCK`.
+    type Lock = (File, Option<File>);
 
-    fn lock(&self) -> io::Result<File> {
+    fn lock(&self) -> io::Result<Self::Lock> {
+        // Operators remove lock files that look stale, so the directory is locked too. That counts
+        // only without the file, because other programs lock directories for their own purposes.
+        let (directory, path) = (File::open(self.path())?, self.file_path(LOCK_NAME)?);
+        if matches!(directory.try_lock(), Err(TryLockError::WouldBlock)) && !path.exists() {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
         let writes = !self.directory.read_only;
         let mut options = OpenOptions::new();
         options.create(writes).truncate(false).read(true).write(writes);
-        let file = match options.open(self.file_path(LOCK_NAME)?) {
+        let file = match options.open(path) {
             // A copy may lack the file. Then no process holds the lock, and a reader creates nothing.
             Err(error) if !writes && error.kind() == io::ErrorKind::NotFound => {
-                return self.directory.handle.try_clone();
+                return Ok((directory, None));
             }
             file => file?,
         };
         match file.try_lock() {
             Ok(()) => {
                 self.directory.locked_inode.store(file.metadata()?.ino(), Ordering::Relaxed);
-                Ok(file)
+                Ok((directory, Some(file)))
             }
             Err(TryLockError::WouldBlock) => Err(io::Error::from(io::ErrorKind::WouldBlock)),
             Err(TryLockError::Error(error)) => Err(error),

@@ -97,6 +97,8 @@ impl RestoreTarget {
         for folder in [&self.dir.root, &self.dir.files] {
             let _ = fs::remove_file(folder.join(wal::RESERVE_NAME));
         }
+        // Without the file, the part's own lock would look like that of a running member.
+        fs::File::create(part.contents().join(LOCK))?;
         // Held to the end, because this LOCK replaces a present one.
         let locked = lock(&part.contents())?;
         self.write_files(&locked, dataset, pace)?;

@@ -114,6 +114,20 @@ fn wiped_member_acknowledges_no_write_and_can_still_be_saved() {
 }
 
 #[test]
+fn second_process_is_refused_and_harmless_after_the_lock_file_is_removed() {
+    block_on(async {
+        let cluster = with_key(1).await;
+        let member = &cluster.members[0];
+        shell(member, "rm data/member/LOCK");
+        let second = member.command().stderr(std::process::Stdio::piped()).output().unwrap();
+        let printed = String::from_utf8_lossy(&second.stderr);
+        assert!(!second.status.success() && printed.contains("another process"), "{printed}");
+        shell(member, "test ! -e data/member/LOCK");
+        succeeds(&cluster, "put key again");
+    });
+}
+
+#[test]
 fn member_writes_again_when_its_directory_is_moved_back() {
     block_on(async {
         let cluster = with_key(1).await;
