@@ -259,9 +259,6 @@ lost_machine_is_replaced_and_locked_out() {
     step replace 's/.*setup revoke/bundle_of_the_replaced_member_is_refused; &/'
     primary=(1 2 4)
     resolve 1 2 4
-    needs_operator "setup revoke"
-    step install
-    install_at_the_standby
     wait_until fails_with "no cluster to join" on m3 raft-kv setup install /root/lost.bundle
     logged m1 "is revoked"
     power_off m3
@@ -286,12 +283,10 @@ certificates_are_renewed_and_revoked_without_a_restart() {
     deploy_application
     as leaked lease grant 60
     step revoke-app
-    fails_with "permission denied" as leaked get /billing/key
-    needs_operator "setup revoke"
+    wait_until fails_with "rejected the client" as leaked lease grant 60
+    wait_until fails_with "rejected the client" as leaked --endpoints=https://10.0.0.11:2379 member list
     step install
     install_at_the_standby
-    wait_until fails_with "" as leaked lease grant 60
-    wait_until fails_with "" as leaked --endpoints=https://10.0.0.11:2379 member list
     has m1 MainPID "$process"
 }
 

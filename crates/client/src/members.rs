@@ -2,12 +2,20 @@
 
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
-use proto::members::{HealthReport, HealthRequest, StatusRequest, StatusResponse};
+use proto::members::{HealthReport, HealthRequest, RevokeRequest, StatusRequest, StatusResponse};
 
 use crate::endpoints::Repeat;
 use crate::{Client, Error};
 
 impl Client {
+    /// Makes all members refuse the certificates with these serial numbers, for good. Needs the role
+    /// `root`. etcd does not implement this call.
+    pub async fn revoke_certificates(&self, serials: &[Vec<u8>]) -> Result<(), Error> {
+        let request =
+            RevokeRequest { serials: serials.iter().map(|it| it.clone().into()).collect() };
+        self.endpoints.call(Repeat::Safe, "/raftkv.members.v1.Certificates/Revoke", request).await
+    }
+
     /// Lists the members of the cluster. Unless `linearizable` is set, the list is the responding
     /// member's local view and may be stale.
     pub async fn member_list(&self, linearizable: bool) -> Result<pb::MemberListResponse, Error> {

@@ -16,7 +16,6 @@ use hash64::Hasher;
 use replica::Auth;
 use snapshot::Reader;
 use store::KeyValue;
-use tracing::warn;
 use wire::log::{CopiedSettings, CopiedVersion};
 
 /// Copies everything that the store lacks. The `reading` is from before the call.
@@ -34,7 +33,7 @@ pub(crate) async fn copy<H: Host>(
         require_protection(&host.state(), is_enabled)?;
     }
     let mut snapshot = Download::begin(source).await?.finish(host, progress).await?;
-    keep_protection(host, session, &mut snapshot.auth).await?;
+    settings::keep_protection(host, source.kind, session, &mut snapshot.auth).await?;
     let state = host.state();
     let (revision, compacted) = (state.store.revision().0, snapshot.compacted);
     let Compared { next, bump_revision, mut kept, .. } =
@@ -75,29 +74,6 @@ pub(crate) async fn copy<H: Host>(
     copying.append(host, i64::MAX, None).await?;
     copying.batch.message.bump_revision = copying.bump_revision;
     copying.batch.commit(host, true).await
-}
-
-/// Puts this cluster's users in place of the source's, if those would turn off the authentication
-/// with which a first copy has begun. Later snapshots then get them too.
-async fn keep_protection(
-    member: &impl Member,
-    session: u64,
-    users: &mut Auth,
-) -> Result<(), Error> {
-    let (has_identity, cluster) = (member.state().has_identity(), member.state().cluster);
-    if !cluster.following.is_in_first_copy() || !cluster.auth.is_enabled() || users.is_enabled() {
-        return Ok(());
-    }
-    if !has_identity {
-        return Err(Error::obstacle(
-            "the source has no authentication, and this cluster can keep its own users only from \
-             feature level 20; enable it there, or run `raft-kv upgrade finish` here",
-        ));
-    }
-    warn!("the source has no authentication, so this cluster keeps its own users");
-    *users = Auth::clone(&cluster.auth);
-    settings::commit(member, session, CopiedSettings { keeps_users: true, ..Default::default() })
-        .await
 }
 
 /// Fails if the source's revision or position shows a restore that [`copy`] would refuse. The `state`

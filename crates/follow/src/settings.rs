@@ -20,6 +20,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 use store::{LeaseGrant, LeaseId, View};
 use tokio::time::{Instant, sleep};
+use tracing::warn;
 use wire::log::follow_change::Step;
 use wire::log::{CopiedLease, CopiedSettings, SetQuota, SetRates, SettingsUpdate};
 
@@ -108,14 +109,42 @@ pub(crate) async fn refresh_users<H: Host>(
     source: &Source<H::Connection>,
     session: u64,
 ) -> Result<(), Error> {
-    let snapshot = Download::begin(source).await?.finish(host, &|_, _, _| {}).await?;
+    let mut snapshot = Download::begin(source).await?.finish(host, &|_, _, _| {}).await?;
     // Taking them would erase the sign of the restore. A copy compares the keys first.
     if users_show_restore(&snapshot.auth, &host.state()) {
         return Err(Error::HistoryLost);
     }
+    keep_protection(host, source.kind, session, &mut snapshot.auth).await?;
     let users = changed_users(host, &snapshot.auth)?;
     drop(snapshot);
     commit(host, session, CopiedSettings { users, ..CopiedSettings::default() }).await
+}
+
+/// Puts this cluster's users in place of the source's, if those would turn off an authentication that
+/// this cluster has not got from the source. Later snapshots then get them too.
+///
+/// A Raft-KV shares its administrator with its standby, so its later `auth disable` is meant for both.
+pub(crate) async fn keep_protection(
+    member: &impl Member,
+    source: Kind,
+    session: u64,
+    users: &mut Auth,
+) -> Result<(), Error> {
+    let (has_identity, cluster) = (member.state().has_identity(), member.state().cluster);
+    let is_own = cluster.following.is_in_first_copy()
+        || source == Kind::Etcd && cluster.following.standby().is_some_and(|it| it.began_protected);
+    if !is_own || !cluster.auth.is_enabled() || users.is_enabled() {
+        return Ok(());
+    }
+    if !has_identity {
+        return Err(Error::obstacle(
+            "the source has no authentication, and this cluster can keep its own users only from \
+             feature level 20; enable it there, or run `raft-kv upgrade finish` here",
+        ));
+    }
+    warn!("the source has no authentication, so this cluster keeps its own users");
+    *users = Auth::clone(&cluster.auth);
+    commit(member, session, CopiedSettings { keeps_users: true, ..Default::default() }).await
 }
 
 /// Commits what has changed, if anything.

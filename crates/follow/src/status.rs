@@ -371,6 +371,7 @@ mod tests {
                     archived: Default::default(),
                     following: Default::default(),
                     ancestry: Default::default(),
+                    revoked: Default::default(),
                 });
                 let state = State { cluster, store: store::Store::default().view() };
                 let step = next_step(&state, &contact, &status);

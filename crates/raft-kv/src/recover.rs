@@ -85,9 +85,10 @@ fn recover(options: &Options) -> Result<(), String> {
         ));
     }
     print(format!(
-        "{path} is now the only member of a new cluster, at revision {revision}. Start it with its \
-         usual flags, then start the other members with an empty --data-dir and --join. Restart \
-         all clients that watch, because lost revisions will be reused."
+        "{path} is now the only member of a new cluster, at revision {revision}. Start it as \
+         usual. Then let the other members join without their data: with `raft-kv setup install`, or \
+         with an empty --data-dir and --join. Restart all clients that watch, because lost \
+         revisions will be reused."
     ));
     Ok(())
 }

@@ -43,6 +43,9 @@ pub struct Target {
     /// Serve the data on loopback until ctrl-C, apart from its cluster; it stays only in a --data-dir
     #[arg(long, conflicts_with_all = ["name", "initial_cluster", "initial_cluster_token", "initial_advertise_peer_urls"])]
     trial: bool,
+    /// Begin fenced; for `setup install`
+    #[arg(long, hide = true, conflicts_with = "trial")]
+    fenced: bool,
 }
 
 /// A target whose flags are valid, and whose directory was empty.
@@ -50,6 +53,7 @@ pub struct CheckedTarget {
     member: RestoreTarget,
     bump: u64,
     trial: Option<Trial>,
+    is_fenced: bool,
 }
 
 impl Target {
@@ -80,6 +84,7 @@ impl Target {
                 member: RestoreTarget::new(trial.restore_flags())?,
                 bump,
                 trial: Some(trial),
+                is_fenced: false,
             });
         }
         let flags = [
@@ -94,7 +99,8 @@ impl Target {
         }
         let flags =
             flags.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?)));
-        Ok(CheckedTarget { member: RestoreTarget::new(flags.collect())?, bump, trial: None })
+        let member = RestoreTarget::new(flags.collect())?;
+        Ok(CheckedTarget { member, bump, trial: None, is_fenced: self.fenced })
     }
 
     /// Lets only one of the old `members` become a cluster of its own
@@ -126,8 +132,8 @@ impl Target {
 
 impl CheckedTarget {
     /// Returns a target whose revision is raised as in a restore of a backup.
-    pub fn bumped(member: RestoreTarget) -> CheckedTarget {
-        CheckedTarget { member, bump: DEFAULT_BUMP, trial: None }
+    pub fn bumped(member: RestoreTarget, bump: Option<u64>, is_fenced: bool) -> CheckedTarget {
+        CheckedTarget { member, bump: bump.unwrap_or(DEFAULT_BUMP), trial: None, is_fenced }
     }
 
     /// Returns the data directory, which may not exist yet.
@@ -154,6 +160,7 @@ impl CheckedTarget {
         report_state(&dataset, time);
         let (found, keys) = (dataset.store.revision(), dataset.store.as_view().keys());
         dataset.ancestry.refound(found.0, self.trial.is_some());
+        dataset.is_fenced = self.is_fenced;
         if self.bump > 0 {
             dataset.store = (dataset.store.bumped(self.bump))
                 .ok_or("the revision would be too large; choose a smaller --bump-revision")?;
@@ -163,7 +170,7 @@ impl CheckedTarget {
             write_directory(&self.member, dataset, &interrupt)?;
             return trial.serve(&interrupt);
         }
-        if dataset.generation > 0 {
+        if dataset.generation > 0 && !self.is_fenced {
             cli::print_error(
                 "It belongs to a promoted cluster or its standby. If an old primary may return, run \
                  `raft-kv follow promote --source-lost --force --old-primary=URLS` after the start.",

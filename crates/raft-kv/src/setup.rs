@@ -185,12 +185,9 @@ fn add(
         .map(|it| format!("Then lock out the old machine with `raft-kv setup revoke {it}`.\n"));
     let lockout = lockout.unwrap_or_default();
     let is_same_name = replace.as_ref() == Some(&name);
+    let renewal = if is_same_name { Renewal::NewMember(&name) } else { Renewal::Never };
     plan.add(member, replace)?;
-    if is_same_name {
-        plan.members.sort_by_key(|it| it.name == name);
-    }
-    let report =
-        directory.update(&plan, if is_same_name { Renewal::NewMember } else { Renewal::Never })?;
+    let report = directory.update(&plan, renewal)?;
     Ok(format!(
         "{report}\nCopy {name}.bundle to its machine, and run `raft-kv setup install \
          {name}.bundle` there as root.\nGive clients their new client.env, which lists the member.\n{lockout}"

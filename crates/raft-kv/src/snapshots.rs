@@ -137,7 +137,8 @@ pub fn read_dataset(
     let modified = file.metadata().and_then(|file| file.modified()).ok();
     let time = modified.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
     let time = time.map_or("an unknown time".to_owned(), |time| cli::local_time(time.as_secs()));
-    let dataset = Dataset { store, auth, generation, ancestry, source_level: Some(level) };
+    let dataset =
+        Dataset { store, auth, generation, ancestry, source_level: Some(level), is_fenced: false };
     Ok((dataset, format!("the file, last modified at {time},")))
 }
 

@@ -1,5 +1,5 @@
-//! Compares the members' revocation lists with the one in the administrator's folder. A revocation has
-//! no effect until the bundles are installed, and until then all members agree.
+//! Compares the members' revocation lists with the one in the administrator's folder. All members may
+//! lack a revocation: after a restore, or if the cluster was down during `setup revoke`.
 
 use findings::{Findings, Kind, Member, Survey};
 
@@ -21,8 +21,8 @@ pub(super) fn check(survey: &Survey, findings: &mut Findings) {
             .map(|it| list_of(it).map_or("none", |it| &it.value));
         if lists.iter().any(|list| lacks(list, wanted)) {
             let cause = "it lacks a revocation of `raft-kv setup revoke`";
-            let remedy = "Install the latest bundle with `raft-kv setup install --force`. If the problem \
-                          stays, restart the member";
+            let remedy = "Repeat that command, or install the latest bundle with `raft-kv setup install \
+                          --force`. If the problem stays, restart the member";
             findings.add(Kind::SettingDiffers, Some(member), cause, remedy);
         }
     }

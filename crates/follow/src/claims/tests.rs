@@ -22,7 +22,7 @@ fn ancestry(line: &str) -> Ancestry {
 
 /// Returns a cluster that was promoted from `OTHER`, after a switchover and back.
 fn own(line: &str) -> Own {
-    let mut following = Following::restored(GENERATION);
+    let mut following = Following::restored(GENERATION, false);
     following.phase = Phase::Primary(Tenure::Promoted { revision: 5, was_source_lost: false });
     (following.source, following.attempts) = (OTHER, 1);
     let source_urls = vec!["b".to_owned()];

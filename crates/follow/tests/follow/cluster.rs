@@ -353,6 +353,7 @@ fn state_of(machine: &Machine, members: &Members) -> State {
         archived: Default::default(),
         following: machine.following.clone(),
         ancestry: machine.ancestry.clone(),
+        revoked: Default::default(),
     };
     State { cluster: Arc::new(cluster), store: machine.store.view() }
 }

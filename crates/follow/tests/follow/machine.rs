@@ -49,7 +49,7 @@ impl Machine {
         Machine {
             store,
             auth,
-            following: Following::restored(generation),
+            following: Following::restored(generation, false),
             alarms: Alarms::default(),
             ancestry: Ancestry::default(),
             level: FeatureLevel::LATEST,

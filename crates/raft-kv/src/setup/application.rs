@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use proto::status::MemberPart;
 use raft_kv_client::{Client, Error, Permission, PermissionType, prefix_range};
 
 use super::cluster_directory::{ClusterDirectory, Renewal, folder_of};
+use super::issued::Owner;
 use super::plan::Plan;
 use super::programs::Program;
+use super::revocation::is_known_to_all;
 use super::{bundle, issued};
 
 /// Long enough for the first election of a cluster that has just been installed.
@@ -94,7 +95,7 @@ pub fn run(options: &Options) -> Result<String, String> {
 }
 
 /// Creates a client with the administrator's certificate. Needs a runtime.
-pub fn administrator(directory: &ClusterDirectory, plan: &Plan) -> Result<Client, String> {
+fn administrator(directory: &ClusterDirectory, plan: &Plan) -> Result<Client, String> {
     let (ca, root) = (directory.ca()?, directory.client_pair("root", Renewal::Never)?);
     bundle::client(&plan.endpoints(), &ca, &root, TIMEOUT)
 }
@@ -134,20 +135,15 @@ async fn require_earlier_keys_refused(
     directory: &ClusterDirectory,
     name: &str,
 ) -> Result<(), String> {
-    let ((_, lists), owner) = (directory.revocations()?, format!("client-{name}"));
+    let ((_, lists), owner) = (directory.revocations()?, Owner::Client(name.to_owned()));
     let earlier = issued::all(directory)?.into_iter().filter(|it| it.0 == owner);
     let (revoked, valid): (Vec<_>, Vec<_>) = earlier.partition(|it| lists.has(&it.1));
     let family = if revoked.is_empty() { Vec::new() } else { directory.family()? };
     for (plan, directory) in family {
-        let wanted = directory.revocations()?.1.summary();
-        let has_lists = |part: &MemberPart| {
-            part.settings.iter().any(|it| it.flag == "client-crl-file" && it.value == wanted)
-        };
-        let status = administrator(&directory, &plan)?.cluster_status(false).await;
-        if !status.is_ok_and(|it| it.members.iter().all(has_lists)) {
+        if !is_known_to_all(&administrator(&directory, &plan)?, &directory).await? {
             return Err(format!(
-                "a member of {} may still accept the revoked certificates of {name}; install all \
-                 bundles first, or choose another name",
+                "a member of {} may still accept the revoked certificates of {name}; start all \
+                 members and install their bundles, or choose another name",
                 directory.dir.display()
             ));
         }

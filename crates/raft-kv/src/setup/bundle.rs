@@ -9,7 +9,7 @@ use server::identity::hex_digest;
 use server::parsers::Revocations;
 
 use super::files;
-use super::plan::{Member, Plan, text};
+use super::plan::{Member, Plan, text, texts};
 use crate::cert::Pair;
 
 /// The start of the first line. A checksum follows, and the second line is JSON.
@@ -31,6 +31,8 @@ pub struct Bundle {
     pub common: String,
     /// A certificate of `root` for the other cluster of a pair.
     pub follower: Option<Pair>,
+    /// The endpoints of each such cluster, separated by commas.
+    pub partner_urls: Vec<String>,
 }
 
 impl Bundle {
@@ -56,6 +58,7 @@ impl Bundle {
             "settings": self.common,
             "follow_certificate": self.follower.as_ref().map(|it| &it.certificate),
             "follow_key": self.follower.as_ref().map(|it| &it.key),
+            "partner_urls": self.partner_urls,
         })
         .to_string();
         let has_more = self.has_revocations() || !self.common.is_empty() || self.follower.is_some();
@@ -89,7 +92,8 @@ impl Bundle {
         let follower = follower.map(|(certificate, key)| Pair { certificate, key });
         let (revoked, common) =
             (text(&value["revoked"]), text(&value["settings"]).unwrap_or_default());
-        Some(Bundle { plan, member, ca, pair, backup_key, revoked, common, follower })
+        let partner_urls = texts(&value["partner_urls"]);
+        Some(Bundle { plan, member, ca, pair, backup_key, revoked, common, follower, partner_urls })
     }
 }
 

@@ -32,12 +32,12 @@ pub struct ClusterDirectory {
 
 /// The existing certificates that are replaced.
 #[derive(Clone, Copy)]
-pub enum Renewal {
+pub enum Renewal<'a> {
     Never,
     Due,
     All,
-    /// The certificates of the plan's last member, whose new machine must not share the key of a lost one.
-    NewMember,
+    /// The certificates of this member, whose new machine must not share the key of a lost one.
+    NewMember(&'a str),
 }
 
 impl ClusterDirectory {
@@ -77,7 +77,7 @@ impl ClusterDirectory {
     }
 
     /// Makes all files match the plan. Returns a report.
-    pub fn update(&self, plan: &Plan, renewal: Renewal) -> Result<String, String> {
+    pub fn update(&self, plan: &Plan, renewal: Renewal<'_>) -> Result<String, String> {
         let wanted = self.all_files(plan, renewal)?;
         issued::record(self)?;
         Ok(self.report(&self.write(wanted)?))
@@ -171,12 +171,17 @@ impl ClusterDirectory {
     }
 
     /// Returns a user's certificate and key, which are new unless the directory has them.
-    pub fn client_pair(&self, user: &str, renewal: Renewal) -> Result<Pair, String> {
+    pub fn client_pair(&self, user: &str, renewal: Renewal<'_>) -> Result<Pair, String> {
         self.pair(self.present_pair(user)?, &Subject::client(user)?, renewal)
     }
 
     /// Returns the files of a user's folder.
-    pub fn client_files(&self, plan: &Plan, user: &str, renewal: Renewal) -> Result<Files, String> {
+    pub fn client_files(
+        &self,
+        plan: &Plan,
+        user: &str,
+        renewal: Renewal<'_>,
+    ) -> Result<Files, String> {
         let (pair, folder) = (self.client_pair(user, renewal)?, folder_of(user));
         let variables = if user == "root" {
             let of_client =
@@ -195,7 +200,7 @@ impl ClusterDirectory {
         Ok(all)
     }
 
-    fn all_files(&self, plan: &Plan, renewal: Renewal) -> Result<Files, String> {
+    fn all_files(&self, plan: &Plan, renewal: Renewal<'_>) -> Result<Files, String> {
         let mut all = self.client_files(plan, "root", renewal)?;
         let backup_key = plan.backup_url.is_some().then(|| self.backup_key()).transpose()?;
         if let Some(key) = &backup_key {
@@ -220,8 +225,7 @@ impl ClusterDirectory {
         }
         for member in &plan.members {
             let name = PathBuf::from(format!("{}.bundle", member.name));
-            let is_new =
-                matches!(renewal, Renewal::NewMember) && plan.members.last() == Some(member);
+            let is_new = matches!(renewal, Renewal::NewMember(name) if name == member.name);
             let present =
                 self.bundle(&name, plan)?.filter(|it| it.member.host == member.host && !is_new);
             let follower = present.as_ref().and_then(|it| it.follower.clone());
@@ -239,6 +243,7 @@ impl ClusterDirectory {
                 follower: follows
                     .then(|| self.pair(follower, &Subject::root(), renewal))
                     .transpose()?,
+                partner_urls: self.partner_urls(plan),
             };
             let whole = settings::of_member(&bundle, Path::new("member"), Path::new("data"))?;
             given_settings::check_together(&whole)
@@ -247,6 +252,12 @@ impl ClusterDirectory {
         }
         all.push((PLAN.into(), format!("{:#}\n", plan.encode())));
         Ok(all)
+    }
+
+    /// Returns the endpoints of the other clusters, as far as their directories are present.
+    fn partner_urls(&self, plan: &Plan) -> Vec<String> {
+        let partners = plan.partners.iter().map(|it| ClusterDirectory { dir: self.dir.join(it) });
+        partners.filter_map(|it| it.plan().ok()).map(|it| it.endpoints()).collect()
     }
 
     fn bundle(&self, name: &Path, plan: &Plan) -> Result<Option<Bundle>, String> {
@@ -273,10 +284,10 @@ impl ClusterDirectory {
         &self,
         present: Option<Pair>,
         subject: &Subject,
-        renewal: Renewal,
+        renewal: Renewal<'_>,
     ) -> Result<Pair, String> {
         let is_kept = |pair: &Pair| match renewal {
-            Renewal::Never | Renewal::NewMember => true,
+            Renewal::Never | Renewal::NewMember(_) => true,
             Renewal::Due => pair.is_valid_in(RENEWAL_DAYS),
             Renewal::All => false,
         };

@@ -97,10 +97,14 @@ fn write_within<'a>(
 
 /// Returns PEM text with the sections of another one that it lacks.
 pub fn with_sections_of(text: &str, other: &str) -> String {
-    let sections =
-        other.split("-----BEGIN ").skip(1).map(|it| format!("-----BEGIN {}\n", it.trim_end()));
     let own = format!("{}\n", text.trim_end());
-    sections.filter(|it| !own.contains(it)).fold(own.clone(), |all, it| all + &it)
+    sections(other).filter(|it| !own.contains(it)).fold(own.clone(), |all, it| all + &it)
+}
+
+/// Iterates over the sections of a PEM file, each without the text around it.
+pub fn sections(text: &str) -> impl Iterator<Item = String> {
+    let section = |rest: &str| Some(format!("-----BEGIN {}-----\n", rest.rsplit_once("-----")?.0));
+    text.split("-----BEGIN ").skip(1).filter_map(section)
 }
 
 pub fn cannot_write(path: &Path, error: &io::Error) -> String {

@@ -16,7 +16,7 @@ use super::files::{self, Files, Readers, cannot_write};
 use super::machine::Machine;
 use super::settings::{self, REVOKED};
 use super::start::{Intent, Start, first_state, target_flags};
-use super::{given_settings, plan, readiness};
+use super::{given_settings, plan, probe, readiness};
 use crate::restore::{CheckedTarget, Interrupt, write_directory};
 use crate::snapshots::read_dataset;
 
@@ -27,9 +27,6 @@ const WOULD_FOUND: &str = "the member would found an empty cluster, so nothing w
     with `raft-kv setup cluster --force`";
 const MAY_BE_FOREIGN: &str = "nothing was installed. Give a new cluster its own --backup-url with \
     `raft-kv setup cluster --force`, or add --force if that backup is this cluster's";
-const RESTORED_IN_PAIR: &str = "This cluster now accepts writes, and so may the other one of its pair. To \
-    make it a standby, run\n`raft-kv follow fence`, and then `raft-kv follow restart URLS`. To keep an \
-    earlier primary fenced, run\n`raft-kv follow promote --source-lost --force --old-primary=URLS`.\n";
 
 /// The arguments of `setup install`.
 #[derive(Debug, clap::Args)]
@@ -46,7 +43,7 @@ pub struct Options {
     #[arg(long, conflicts_with = "restore")]
     new: bool,
     /// Restore the backup on this member, which the others can then join
-    #[arg(long)]
+    #[arg(long, group = "source")]
     restore: bool,
     /// Restore the state at this time, as in `backup restore`
     #[arg(long, value_name = "TIME", requires = "restore")]
@@ -58,8 +55,11 @@ pub struct Options {
     #[arg(long, value_name = "NAME", requires = "restore")]
     history: Option<String>,
     /// Restore a snapshot of etcd or Raft-KV on this member, which the others can then join
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["new", "restore"])]
+    #[arg(long, value_name = "FILE", group = "source", conflicts_with = "new")]
     snapshot: Option<PathBuf>,
+    /// Raise the restored revision by this much instead of a billion
+    #[arg(long, value_name = "REVISIONS", requires = "source", value_parser = clap::value_parser!(u64).range(1..))]
+    bump_revision: Option<u64>,
     /// Install below this directory for the present user, and start no service
     #[arg(long, value_name = "DIR")]
     root: Option<PathBuf>,
@@ -73,6 +73,8 @@ struct Installation<'a> {
     settings: String,
     /// The text of the operator's `raft-kv.env`.
     overrides: String,
+    /// Before a restore, the endpoints of the pair's other cluster, if that accepts writes.
+    other_primary: Option<String>,
 }
 
 /// Installs a bundle, and returns a report.
@@ -81,7 +83,9 @@ pub fn run(options: &Options) -> Result<String, String> {
     let machine = Machine::new(options.root.as_deref())?;
     let settings = settings::of_member(&bundle, &machine.folder, &machine.data_dir)?;
     let overrides = files::read_if_present(&machine.overrides)?.unwrap_or_default();
-    Installation { options, bundle, machine, settings, overrides }.run()
+    let other_primary =
+        (options.intent() == Intent::Restore).then(|| probe::other_primary(&bundle)).flatten();
+    Installation { options, bundle, machine, settings, overrides, other_primary }.run()
 }
 
 /// Checks that this process can write to an archive. Creates its last directory, as a member does.
@@ -165,10 +169,25 @@ impl Installation<'_> {
         if needs_restart && self.machine.is_serving() {
             report += "The changed settings apply after `systemctl restart raft-kv`.\n";
         }
-        if self.options.intent() == Intent::Restore && self.bundle.follower.is_some() {
-            report += RESTORED_IN_PAIR;
-        }
+        report += &self.role_in_pair();
         crate::backup::print(report)
+    }
+
+    /// Describes a restored cluster that has a primary or a standby.
+    fn role_in_pair(&self) -> String {
+        match &self.other_primary {
+            Some(urls) => format!(
+                "This cluster is fenced, because the other one of its pair accepts writes. To make it a \
+                 standby, run\n`raft-kv follow restart {urls}`.\nTo put it in that one's place, run \
+                 `raft-kv follow fence` there, and `raft-kv follow unfence` here.\n"
+            ),
+            None if self.options.intent() == Intent::Restore && self.bundle.follower.is_some() => {
+                "This cluster accepts writes. If the other one of its pair may return as a primary, \
+                 run\n`raft-kv follow promote --source-lost --force --old-primary=URLS`, which fences it.\n"
+                    .to_owned()
+            }
+            None => String::new(),
+        }
     }
 
     /// Checks that the machine can take the bundle's identity. Returns whether it has had a bundle
@@ -357,7 +376,8 @@ impl Installation<'_> {
         // No earlier release has run this data of etcd, so no way back needs a lower level.
         dataset.source_level = dataset.source_level.filter(|it| *it != FeatureLevel::FIRST);
         self.own_data_dir()?;
-        CheckedTarget::bumped(target).write(dataset, &time, Ok(0))
+        CheckedTarget::bumped(target, self.options.bump_revision, self.other_primary.is_some())
+            .write(dataset, &time, Ok(0))
     }
 
     fn restore(&self) -> Result<(), String> {
@@ -370,6 +390,8 @@ impl Installation<'_> {
         arguments.push(format!("--backup-url={url}"));
         arguments.push(format!("--backup-key-file={}", key.path().display()));
         arguments.extend(target_flags(bundle, &machine.data_dir, &bundle.member.entry()));
+        arguments.extend(self.other_primary.is_some().then(|| "--fenced".to_owned()));
+        arguments.extend(options.bump_revision.iter().map(|it| format!("--bump-revision={it}")));
         arguments.extend(options.to_time.iter().map(|it| format!("--to-time={it}")));
         arguments.extend(options.to_revision.iter().map(|it| format!("--to-revision={it}")));
         arguments.extend(options.history.iter().map(|it| format!("--history={it}")));

@@ -2,6 +2,7 @@
 //! revocation must know them too.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use super::bundle::Bundle;
 use super::cluster_directory::ClusterDirectory;
@@ -13,8 +14,34 @@ const RECORD: &str = "issued.txt";
 /// Has the CAs of a lost directory, whose record is lost too.
 pub const LOST_CA: &str = "lost-ca.crt";
 
-/// The owner of a certificate, as `member-NAME` or `client-NAME`, and its serial number.
-pub type Issued = BTreeSet<(String, Vec<u8>)>;
+/// The owner and the serial number of each certificate.
+pub type Issued = BTreeSet<(Owner, Vec<u8>)>;
+
+/// The holder of a certificate, by name. Its text is `client-NAME` or `member-NAME`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Owner {
+    Client(String),
+    Member(String),
+}
+
+impl Owner {
+    pub fn parse(text: &str) -> Option<Owner> {
+        match text.split_once('-')? {
+            ("client", name) => Some(Owner::Client(name.to_owned())),
+            ("member", name) => Some(Owner::Member(name.to_owned())),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Owner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Owner::Client(name) => write!(f, "client-{name}"),
+            Owner::Member(name) => write!(f, "member-{name}"),
+        }
+    }
+}
 
 /// Returns the certificates in use, which are those in the directory.
 pub fn present(directory: &ClusterDirectory) -> Result<Issued, String> {
@@ -26,7 +53,7 @@ pub fn present(directory: &ClusterDirectory) -> Result<Issued, String> {
 pub fn of_lost_ca(directory: &ClusterDirectory) -> Result<Option<&'static str>, String> {
     let (lost, trusted) = (files::read_if_present(&directory.dir.join(LOST_CA))?, directory.ca()?);
     let is_trusted =
-        |lost: &String| lost.split("-----").any(|it| it.len() > 100 && trusted.contains(it));
+        |lost: &String| files::sections(lost).any(|it| trusted.contains(it.trim_end()));
     Ok(lost.filter(is_trusted).map(|_| {
         "certificates from before `setup rebuild` are unknown, and stay valid until you remove the \
          old CA as docs/certificates.md describes"
@@ -34,9 +61,9 @@ pub fn of_lost_ca(directory: &ClusterDirectory) -> Result<Option<&'static str>, 
 }
 
 fn in_files(directory: &ClusterDirectory, with_copies: bool) -> Result<Issued, String> {
-    let mut pairs: Vec<(String, Option<Pair>)> = Vec::new();
+    let mut pairs: Vec<(Owner, Option<Pair>)> = Vec::new();
     for user in directory.names("app-", "").into_iter().chain(["root".to_owned()]) {
-        pairs.push((format!("client-{user}"), directory.present_pair(&user)?));
+        pairs.push((Owner::Client(user.clone()), directory.present_pair(&user)?));
     }
     for name in directory.names("", ".bundle") {
         // Any other command reports a corrupt bundle of a present member.
@@ -46,7 +73,7 @@ fn in_files(directory: &ClusterDirectory, with_copies: bool) -> Result<Issued, S
         if bundle.member.name != name && !with_copies {
             continue;
         }
-        let owner = format!("member-{}", bundle.member.name);
+        let owner = Owner::Member(bundle.member.name);
         pairs.extend([(owner.clone(), Some(bundle.pair)), (owner, bundle.follower)]);
     }
     Ok(pairs
@@ -69,15 +96,15 @@ pub fn all(directory: &ClusterDirectory) -> Result<Issued, String> {
 
 /// Records the present certificates, before any of them is replaced or removed.
 pub fn record(directory: &ClusterDirectory) -> Result<(), String> {
-    let line = |(owner, serial): (String, Vec<u8>)| {
+    let line = |(owner, serial): (Owner, Vec<u8>)| {
         format!("{owner} {}\n", String::from_iter(serial.iter().map(|byte| format!("{byte:02X}"))))
     };
     let text = all(directory)?.into_iter().map(line).collect();
     directory.write(vec![(RECORD.into(), text)]).map(drop)
 }
 
-fn parse(line: &str) -> Option<(String, Vec<u8>)> {
+fn parse(line: &str) -> Option<(Owner, Vec<u8>)> {
     let (owner, digits) = line.split_once(' ')?;
     let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
-    Some((owner.to_owned(), (0..digits.len()).step_by(2).map(byte).collect::<Option<_>>()?))
+    Some((Owner::parse(owner)?, (0..digits.len()).step_by(2).map(byte).collect::<Option<_>>()?))
 }

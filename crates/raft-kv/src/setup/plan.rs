@@ -285,7 +285,7 @@ pub fn text(value: &Value) -> Option<String> {
 }
 
 /// Reads a list that release 0.3.0 does not write.
-fn texts(value: &Value) -> Vec<String> {
+pub fn texts(value: &Value) -> Vec<String> {
     value.as_array().into_iter().flatten().filter_map(text).collect()
 }
 

@@ -1,9 +1,10 @@
-//! Requests to single members, with the certificate of a bundle.
+//! Requests to other members and clusters, with the certificates of a bundle.
 
 use std::time::Duration;
 use std::{fmt, io};
 
 use proto::etcdserverpb::MemberListResponse;
+use proto::follow::State;
 use proto::members::StatusResponse;
 use raft_kv_client::HandshakeFailure;
 use raft_kv_client::transport::Endpoint;
@@ -46,6 +47,24 @@ pub fn status(bundle: &Bundle, member: &Member) -> Result<StatusResponse, ProbeE
         client.member_status().await.map_err(|error| error.to_string())
     })
     .map_err(ProbeError::Request)
+}
+
+/// Returns the endpoints of another cluster of the pair that accepts writes to their data.
+pub fn other_primary(bundle: &Bundle) -> Option<String> {
+    let is_primary = |urls: &&String| {
+        let status = block_on(async {
+            let pair = bundle.follower.as_ref().unwrap_or(&bundle.pair);
+            let client = bundle::client(urls, &bundle.ca, pair, 2 * TIMEOUT)?;
+            client.follow_status().await.map_err(|error| error.to_string())
+        });
+        // A standby is empty until `follow start`, and a detached one is a separate copy.
+        status.is_ok_and(|it| {
+            matches!(it.state(), State::Primary | State::Promoted)
+                && it.revision > 1
+                && it.detached_revision == 0
+        })
+    };
+    bundle.partner_urls.iter().find(is_primary).cloned()
 }
 
 /// Returns whether a status shows that the cluster has had a leader.

@@ -102,6 +102,7 @@ fn installed(folder: &Path) -> Result<Bundle, String> {
         revoked: files::read_if_present(&folder.join(REVOKED))?,
         common: common.to_owned(),
         follower: value("ETCD_FOLLOW_CERT").map(|_| pair("follow")).transpose()?,
+        partner_urls: Vec::new(),
         plan,
     })
 }

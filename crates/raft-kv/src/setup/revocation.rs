@@ -1,16 +1,22 @@
 //! The command `setup revoke`.
 
 use std::fs;
+use std::time::Duration;
 
-use raft_kv_client::{Client, Error};
+use proto::status::MemberPart;
+use raft_kv_client::{Client, Code, Error};
 
-use super::application::administrator;
+use super::bundle;
 use super::cluster_directory::{ClusterDirectory, Renewal, folder_of};
 use super::files::{cannot_write, with_sections_of};
-use super::issued::{self, Issued};
+use super::issued::{self, Issued, Owner};
 use super::plan::Plan;
 use super::settings::REVOKED;
+use crate::backup::block_on;
 use crate::cert::revocation_list;
+
+/// Long enough for an election.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The arguments of `setup revoke`.
 #[derive(Debug, clap::Args)]
@@ -30,20 +36,19 @@ pub struct Options {
 /// The effect of a revocation.
 #[derive(Debug, PartialEq)]
 struct Effect {
-    /// As in [`Issued`].
-    owner: String,
+    owner: Owner,
     /// Whether the owner loses its files in the directory, and an application its user.
     is_removed: bool,
     serials: Vec<Vec<u8>>,
 }
 
-/// Changes the directories of a pair, and then the running cluster. Returns a report.
+/// Changes the directories of a pair, and then its running clusters. Returns a report.
 pub fn run(options: &Options) -> Result<String, String> {
     let pair = options.directory.family()?;
     let (mut all, mut present) = (Issued::new(), Issued::new());
     for (nth, (_, directory)) in pair.iter().enumerate() {
         // The clusters share their users, but two members may have one name.
-        let counts = |(owner, _): &(String, Vec<u8>)| nth == 0 || owner.starts_with("client-");
+        let counts = |(owner, _): &(Owner, Vec<u8>)| nth == 0 || matches!(owner, Owner::Client(_));
         all.extend(issued::all(directory)?.into_iter().filter(counts));
         present.extend(issued::present(directory)?.into_iter().filter(counts));
     }
@@ -57,26 +62,25 @@ pub fn run(options: &Options) -> Result<String, String> {
             format!("{why}. The {gap}. `raft-kv user delete` ends a user's access to keys")
         })
     })?;
+    block_on(require_unused(&effect, &pair[0].1, &pair[0].0))?;
     let mut report = String::new();
     for (nth, (plan, directory)) in pair.iter().enumerate() {
         report += &apply(&effect, directory, plan, nth == 0)?;
     }
+    crate::backup::print(report)?;
+    block_on(lock_out(&effect, &pair))?;
     let name = &options.name;
-    report += &format!("\nRevoked certificates of {name}: {}.", effect.serials.len());
-    match (effect.owner.strip_prefix("client-"), effect.is_removed) {
-        (Some(user), true) => {
-            delete_user(&pair, user)?;
-            report += " Its user is deleted, so it has no access to any key.";
+    let mut report = format!("\nRevoked certificates of {name}: {}.", effect.serials.len());
+    report += match (&effect.owner, effect.is_removed) {
+        (Owner::Client(_), true) => " Its user is deleted.",
+        (Owner::Client(_), false) => " It keeps its latest one.",
+        (Owner::Member(_), true) => "",
+        (Owner::Member(_), false) => {
+            " It keeps its latest one, because cluster.json lists it.\nIf it was removed, drop it with \
+             `raft-kv setup cluster --force`, and repeat this command."
         }
-        (None, false) => {
-            report += " It keeps its latest one, because cluster.json lists it.\nIf it was removed, drop \
-                       it with `raft-kv setup cluster --force`, and repeat this command.";
-        }
-        (Some(_), false) => report += " It keeps its latest one.",
-        (None, true) => {}
-    }
-    report += "\nInstall all bundles with `raft-kv setup install --force BUNDLE`. The members then \
-               refuse these\ncertificates, also on open connections. `raft-kv status` fails until then.\n";
+    };
+    report += "\nThe members now refuse these certificates, and close their connections.\n";
     let Some(gap) = gap else { return Ok(report) };
     crate::backup::print(report)?;
     Err(format!("{name} may have further certificates: {gap}"))
@@ -89,12 +93,11 @@ fn decide(
     present: &Issued,
 ) -> Result<Effect, String> {
     let name = &options.name;
-    let known = |owner: &String| all.iter().any(|it| it.0 == *owner);
-    let mut owners = Vec::from_iter(
-        ["client", "member"].map(|it| format!("{it}-{name}")).into_iter().filter(known),
-    );
+    let known = |owner: &Owner| all.iter().any(|it| it.0 == *owner);
+    let mut owners = vec![Owner::Client(name.clone()), Owner::Member(name.clone())];
+    owners.retain(known);
     if owners.is_empty() {
-        owners.extend(Some(name.clone()).filter(known));
+        owners.extend(Owner::parse(name).filter(known));
     }
     let owner = match &owners[..] {
         [owner] => owner.clone(),
@@ -103,16 +106,15 @@ fn decide(
                 "the directory knows no certificate of {name}; check the name and --dir"
             ));
         }
-        _ => {
+        [first, .., second] => {
             return Err(format!(
-                "{name} is an application and a member; write {}",
-                owners.join(" or ")
+                "{name} is an application and a member; write {first} or {second}"
             ));
         }
     };
-    let is_removed = match owner.strip_prefix("member-") {
-        Some(name) => plan.members.iter().all(|it| it.name != name),
-        None => owner != "client-root" && !options.keep_latest,
+    let is_removed = match &owner {
+        Owner::Member(name) => plan.members.iter().all(|it| it.name != *name),
+        Owner::Client(name) => name != "root" && !options.keep_latest,
     };
     let revoked = all.iter().filter(|it| it.0 == owner && (is_removed || !present.contains(it)));
     let serials = Vec::from_iter(revoked.map(|it| it.1.clone()));
@@ -123,6 +125,34 @@ fn decide(
         ));
     }
     Ok(Effect { owner, is_removed, serials })
+}
+
+/// Fails if the revocation would cut a member off. A present member is asked itself, because it
+/// refuses the revocation of a certificate that it still uses.
+async fn require_unused(
+    effect: &Effect,
+    directory: &ClusterDirectory,
+    plan: &Plan,
+) -> Result<(), String> {
+    let Owner::Member(name) = &effect.owner else { return Ok(()) };
+    if let Some(member) = plan.members.iter().find(|it| it.name == *name) {
+        let revoked =
+            root(directory, &member.client_url())?.revoke_certificates(&effect.serials).await;
+        if revoked.is_err_and(|it| it.code() == Code::InvalidArgument) {
+            return Err(format!(
+                "nothing was revoked, because {name} still uses an earlier certificate; install its \
+                 latest bundle with `raft-kv setup install --force`, or stop the machine if it is lost"
+            ));
+        }
+    } else if let Ok(list) = root(directory, &plan.endpoints())?.member_list(false).await
+        && list.members.iter().any(|it| it.name == *name)
+    {
+        return Err(format!(
+            "nothing was revoked, because {name} is still a member; install its successor, or run \
+             `raft-kv member remove`"
+        ));
+    }
+    Ok(())
 }
 
 /// Changes one directory. A repeated command completes an interrupted one.
@@ -136,13 +166,13 @@ fn apply(
     let (text, lists) = directory.revocations()?;
     let new = Vec::from_iter(effect.serials.iter().filter(|it| !lists.has(it)).cloned());
     if effect.is_removed {
-        let (removed, path) = match effect.owner.split_once('-') {
-            Some(("client", user)) => {
+        let (removed, path) = match &effect.owner {
+            Owner::Client(user) => {
                 let path = directory.dir.join(folder_of(user));
                 (path.exists().then(|| fs::remove_dir_all(&path)), path)
             }
-            other => {
-                let path = directory.dir.join(format!("{}.bundle", other.unwrap_or_default().1));
+            Owner::Member(name) => {
+                let path = directory.dir.join(format!("{name}.bundle"));
                 ((is_own && path.exists()).then(|| fs::remove_file(&path)), path)
             }
         };
@@ -155,25 +185,53 @@ fn apply(
     directory.update(plan, Renewal::Never)
 }
 
-/// Deletes a user at each cluster that accepts the change, because one may be a detached copy.
-fn delete_user(pair: &[(Plan, ClusterDirectory)], user: &str) -> Result<(), String> {
-    let mut errors = Vec::new();
+/// Sends the revocation to each cluster. Deletes the user at each that accepts the change, because
+/// one may be a detached copy.
+async fn lock_out(effect: &Effect, pair: &[(Plan, ClusterDirectory)]) -> Result<(), String> {
+    let (mut failures, mut undeleted) = (Vec::new(), Vec::new());
     for (plan, directory) in pair {
-        let deleted = crate::backup::block_on(async {
-            delete_with_role(&administrator(directory, plan)?, user)
-                .await
-                .map_err(|it| it.to_string())
-        });
-        errors.extend(deleted.err());
+        let client = root(directory, &plan.endpoints())?;
+        if let Err(error) = client.revoke_certificates(&effect.serials).await
+            && !is_known_to_all(&client, directory).await?
+        {
+            failures.push(format!(
+                "the cluster of {} may still accept the certificates ({error}). If it has not \
+                 finished its upgrade or has never run, install its bundles with `raft-kv setup \
+                 install --force BUNDLE`",
+                directory.dir.display()
+            ));
+        }
+        if let (Owner::Client(user), true) = (&effect.owner, effect.is_removed) {
+            undeleted.extend(delete_with_role(&client, user).await.err().map(|it| it.to_string()));
+        }
     }
-    if errors.len() < pair.len() {
+    if undeleted.len() == pair.len() {
+        failures.push(format!("the user was not deleted ({})", undeleted.join("; ")));
+    }
+    if failures.is_empty() {
         return Ok(());
     }
     Err(format!(
-        "the bundles have the revocation, but the user {user} could not be deleted: {}. Install the \
-         bundles, and repeat this command once the cluster accepts writes",
-        errors.join("; ")
+        "the bundles have the revocation, but {}. Repeat this command once the clusters run",
+        failures.join("; and ")
     ))
+}
+
+/// Returns whether all members of a cluster have the revocations of its directory.
+pub async fn is_known_to_all(
+    client: &Client,
+    directory: &ClusterDirectory,
+) -> Result<bool, String> {
+    let wanted = directory.revocations()?.1.summary();
+    let has_lists = |part: &MemberPart| {
+        part.settings.iter().any(|it| it.flag == "client-crl-file" && it.value == wanted)
+    };
+    Ok(client.cluster_status(false).await.is_ok_and(|it| it.members.iter().all(has_lists)))
+}
+
+fn root(directory: &ClusterDirectory, endpoints: &str) -> Result<Client, String> {
+    let (ca, root) = (directory.ca()?, directory.client_pair("root", Renewal::Never)?);
+    bundle::client(endpoints, &ca, &root, TIMEOUT)
 }
 
 /// Also deletes the role of the same name, unless another user has it.
@@ -200,8 +258,9 @@ mod tests {
     #[test]
     fn only_removed_owners_lose_their_latest_certificate() {
         let issued = |text: &str| -> Issued {
-            let entry =
-                |it: &str| it.split_once(':').map(|(owner, n)| (owner.to_owned(), n.into()));
+            let entry = |it: &str| {
+                it.split_once(':').map(|(owner, n)| (Owner::parse(owner).unwrap(), n.into()))
+            };
             text.split(' ').filter_map(entry).collect()
         };
         let present =

@@ -35,6 +35,8 @@ pub struct Dataset {
     pub ancestry: Ancestry,
     /// A feature level that the source had reached; `None` for a new cluster.
     pub source_level: Option<FeatureLevel>,
+    /// Whether the cluster begins with an operator's fence, because another one accepts writes.
+    pub is_fenced: bool,
 }
 
 impl Dataset {
@@ -82,7 +84,7 @@ pub fn found_cluster<D: Disk>(
         ancestry: dataset.ancestry,
         members: members.clone(),
         auth: Arc::new(dataset.auth.for_new_history()),
-        following: Following::restored(dataset.generation),
+        following: Following::restored(dataset.generation, dataset.is_fenced),
         ..ClusterState::new(Vec::new())
     };
     let mut state = StateMachine::restore(position, dataset.store, cluster, Schedule::default());

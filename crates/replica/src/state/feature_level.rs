@@ -29,7 +29,7 @@
 //! | 17 | steps that change the source and the relaying of a running cluster, or name its successor |
 //! | 18 | the same; followers commit and read in one round trip, and suspect a silent leader |
 //! | 19 | the same; data files may have compressed values |
-//! | 20 | steps that detach a cluster or list its standbys; histories have identities |
+//! | 20 | revocations, and steps that detach a cluster or list its standbys; histories have identities |
 
 use store::CostLimits;
 

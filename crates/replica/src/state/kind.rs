@@ -148,6 +148,8 @@ request_kinds! {
     Switchover = 18, SWITCHOVER, Any, Following, |it: FollowChange| it.step.ok_or(Malformed);
     /// `raftkv.log.v1.FollowChange`: a step that detaches the cluster, or lists its standbys.
     Independence = 19, HISTORIES, Any, Following, |it: FollowChange| it.step.ok_or(Malformed);
+    /// `raftkv.log.v1.RevokeCertificates`: all members refuse these certificates from now on.
+    RevokeCertificates = 20, HISTORIES, Any, Cluster, ClusterCommand::Revoke;
 }
 
 /// The members that may propose a kind.

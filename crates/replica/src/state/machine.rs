@@ -391,6 +391,7 @@ impl StateMachine {
         let allowed = match command {
             ClusterCommand::ChangeAlarm(_)
             | ClusterCommand::ChangeAuth(_)
+            | ClusterCommand::Revoke(_)
             | ClusterCommand::SetRates(_) => self.authorize_admin(actor),
             // Only members propose these.
             ClusterCommand::SetAttributes(_)

@@ -6,6 +6,7 @@ mod access;
 mod alarms;
 mod auth;
 mod backup;
+mod certificates;
 mod claims;
 mod cluster;
 mod cluster_health;

@@ -2,8 +2,8 @@
 
 use super::row::{Rpc, Rule, Scope};
 use super::{
-    auth, backup, cluster, cluster_health, cluster_status, election, follow, health, keys, kv,
-    lease, lock, maintenance, members, monitor, relay, sharing, upgrade, watch,
+    auth, backup, certificates, cluster, cluster_health, cluster_status, election, follow, health,
+    keys, kv, lease, lock, maintenance, members, monitor, relay, sharing, upgrade, watch,
 };
 use crate::node::shared::Shared;
 use crate::rpc::auth::TOKEN_SEPARATOR;
@@ -29,6 +29,7 @@ const SERVICES: &[(&str, Scope, &[Rpc])] = &[
     ("v3electionpb.Election", Scope::Data, election::RPCS),
     ("raftkv.members.v1.Members", Scope::Own, members::RPCS),
     ("raftkv.members.v1.ClusterHealth", Scope::Own, cluster_health::RPCS),
+    ("raftkv.members.v1.Certificates", Scope::Own, certificates::RPCS),
     ("raftkv.backup.v1.Backup", Scope::Own, backup::RPCS),
     ("raftkv.backup.v1.Archive", Scope::Own, backup::ARCHIVE_RPCS),
     ("raftkv.monitor.v1.Monitor", Scope::Own, monitor::RPCS),

@@ -28,6 +28,10 @@ const FEATURES: &[(FeatureLevel, &str)] = &[
     (FeatureLevel::FAST_PATHS, "reads and writes in one round trip at a follower"),
     (FeatureLevel::FAST_PATHS, "early elections when the leader is silent"),
     (FeatureLevel::COMPRESSED_VALUES, "compression of long values"),
+    (
+        FeatureLevel::HISTORIES,
+        "`follow detach` and `withdraw`, and revocations without new bundles",
+    ),
 ];
 
 impl Shared {

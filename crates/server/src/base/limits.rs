@@ -580,6 +580,10 @@ pub const CERTIFICATE_WARNING_TIME: Duration = Duration::from_secs(30 * 24 * 360
 pub const CLIENT_CERTIFICATE_LIFETIME_MIN: Duration = Duration::from_secs(100 * 24 * 3600);
 /// Maximum number of such certificates that a member reports.
 pub const EXPIRING_CLIENTS_MAX: usize = 16;
+/// Maximum number of revoked certificates in the replicated state.
+pub const REVOKED_CERTIFICATES_MAX: usize = 10_000;
+/// Maximum length of a serial number, as in RFC 5280.
+pub const SERIAL_BYTES_MAX: usize = 20;
 /// Interval of the warnings about a member's own certificates.
 pub const CERTIFICATE_WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 

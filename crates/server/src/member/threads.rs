@@ -124,6 +124,7 @@ fn new_service(
     let config = Arc::clone(&setup.config);
     let calls = CallRecorder::new(&setup.metrics, config.monitoring, setup.audit.clone());
     let published = Arc::new(ArcSwap::from_pointee(replica.read_state()));
+    setup.keys.set_revoked(&published.load().cluster);
     let compaction_hashes = CompactionHashes::start(Arc::clone(&published), Arc::clone(setup))?;
     let service = Arc::new(Shared {
         setup: Arc::clone(setup),

@@ -5,6 +5,7 @@ use crate::base::key_files::{Reloadable, Watched};
 use crate::net::tls::{Certificate, Credentials, SourceCertificates};
 use crate::settings::Config;
 use crate::settings::auth::TokenKind;
+use replica::ClusterState;
 use std::sync::Arc;
 
 /// All certificates and keys of a member.
@@ -55,6 +56,14 @@ impl KeyMaterial {
             TokenKeys::Nothing | TokenKeys::Simple => None,
         };
         tls.chain(jwt).chain(self.source.clone().map(|it| it as _)).collect()
+    }
+
+    /// Applies the cluster's revocations to both sides.
+    pub fn set_revoked(&self, cluster: &ClusterState) {
+        self.client_tls
+            .iter()
+            .chain(&self.peer_tls)
+            .for_each(|it| it.set_revoked(&cluster.revoked));
     }
 
     /// Returns each certificate in use, with its flag.

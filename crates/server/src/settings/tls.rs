@@ -6,11 +6,17 @@ use crate::base::urls::Url;
 use crate::settings::flags::Flags;
 use crate::settings::value_type::validity_days;
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
+use tokio::sync::watch;
+
+/// The latest [`replica::ClusterState::revoked`].
+pub type RevokedSerials = watch::Sender<Arc<BTreeSet<Bytes>>>;
 
 /// The two sets of TLS flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,6 +94,8 @@ pub struct TlsSettings {
     /// The hosts at which peers dial this member with TLS. They follow the list of members.
     /// `None` with DNS discovery, where peers may verify the domain instead.
     pub own_hosts: Option<Arc<ArcSwap<Vec<String>>>>,
+    /// The serial numbers that the cluster has revoked. They follow its replicated state.
+    pub revoked: RevokedSerials,
     pub allowed: AllowedNames,
     pub versions: Vec<&'static SupportedProtocolVersion>,
     pub provider: Arc<CryptoProvider>,
@@ -145,6 +153,7 @@ impl TlsSettings {
             requires_certificate: is_set(ca) && !has_no_identity,
             checks_source: side == Side::Peers && !is_set("peer-skip-client-san-verification"),
             own_hosts: (!is_set("discovery-srv")).then(Arc::default),
+            revoked: RevokedSerials::default(),
             allowed,
             versions: versions(given)?,
             provider: Arc::new(provider(given, warnings)?),

@@ -73,6 +73,9 @@ pub struct Manifest {
     /// Absent below feature level 20.
     #[prost(message, optional, tag = "25")]
     pub ancestry: ::core::option::Option<Ancestry>,
+    /// The serial numbers of revoked certificates. Ascending. Feature level 20.
+    #[prost(bytes = "bytes", repeated, tag = "26")]
+    pub revoked_serials: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 /// The identity of the history that a cluster's data has, and those before it.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -411,6 +414,9 @@ pub struct Following {
     /// The users are this standby's own, because its source has no authentication.
     #[prost(bool, tag = "30")]
     pub keeps_users: bool,
+    /// The standby had authentication when it was new, before it followed.
+    #[prost(bool, tag = "31")]
+    pub began_protected: bool,
 }
 /// Nested message and enum types in `Following`.
 pub mod following {

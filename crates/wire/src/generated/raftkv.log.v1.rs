@@ -231,6 +231,12 @@ pub struct SetRates {
     #[prost(uint64, tag = "3")]
     pub write_bytes: u64,
 }
+/// Adds serial numbers to those of the refused certificates. Feature level 20.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevokeCertificates {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub serials: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
 /// A step of following another cluster, or of being followed. A step whose
 /// conditions do not hold changes nothing. Feature level 15.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -121,6 +121,8 @@ pub struct Standby {
     pub unexplained: Vec<u64>,
     /// Whether the users are its own, because the source has no authentication.
     pub keeps_users: bool,
+    /// Whether it had authentication when it was new, as after `raft-kv setup`.
+    pub began_protected: bool,
 }
 
 /// The progress of a standby towards a promotion.

@@ -15,18 +15,20 @@ use crate::state::auth::Auth;
 use crate::state::feature_level::FeatureLevel;
 use alarms::{Alarm, Alarms};
 use ancestry::Ancestry;
+use bytes::Bytes;
 use following::Following;
 use hash64::Hasher;
 use members::{Member, Members};
 use prost::Message as _;
 use raft::{Index, NodeId};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use store::Revision;
 use times::{TimeSample, Times};
 use wire::checkpoint::Manifest;
 use wire::log::{
-    AlarmChange, AuthChange, MemberAttributes, MemberChange, RaiseFeatureLevel, SetRates,
-    TimeRecord,
+    AlarmChange, AuthChange, MemberAttributes, MemberChange, RaiseFeatureLevel, RevokeCertificates,
+    SetRates, TimeRecord,
 };
 
 /// The replicated state outside the key-value store: equal on all members at the same index.
@@ -48,6 +50,8 @@ pub struct ClusterState {
     pub following: Following,
     /// The identity of the data's history.
     pub ancestry: Ancestry,
+    /// The serial numbers of the certificates that all members refuse.
+    pub revoked: Arc<BTreeSet<Bytes>>,
 }
 
 /// A request that changes the [`ClusterState`].
@@ -60,6 +64,7 @@ pub(crate) enum ClusterCommand {
     ChangeAuth(AuthChange),
     SetRates(SetRates),
     RecordTime(TimeRecord),
+    Revoke(RevokeCertificates),
 }
 
 impl ClusterState {
@@ -74,6 +79,7 @@ impl ClusterState {
             archived: Index(0),
             following: Following::default(),
             ancestry: Ancestry::default(),
+            revoked: Arc::default(),
         }
     }
 
@@ -103,6 +109,11 @@ impl ClusterState {
                 self.times.record(TimeSample { second, revision: Revision(revision) });
                 self.archived = self.archived.max(Index(archived));
             }
+            ClusterCommand::Revoke(RevokeCertificates { serials }) => {
+                // A slice would keep the whole buffer of the log in memory.
+                let copies = serials.iter().map(|it| Bytes::copy_from_slice(it));
+                Arc::make_mut(&mut self.revoked).extend(copies);
+            }
             ClusterCommand::RaiseLevel(RaiseFeatureLevel { level }) => {
                 self.feature_level = self.feature_level.max(FeatureLevel(level));
             }
@@ -121,6 +132,7 @@ impl ClusterState {
             archived,
             following,
             ancestry,
+            revoked,
         } = self;
         let (time_seconds, time_revisions, undated_revisions) = times.encode();
         let Members { version, all, leaving, removed } = members;
@@ -138,6 +150,7 @@ impl ClusterState {
             archived: archived.0,
             following: (*following != Following::default()).then(|| following.into()),
             ancestry: ancestry.stored(),
+            revoked_serials: revoked.iter().cloned().collect(),
             ..Manifest::default()
         }
     }
@@ -157,6 +170,7 @@ impl ClusterState {
             archived: Index(manifest.archived),
             following: manifest.following.clone().unwrap_or_default().into(),
             ancestry: manifest.ancestry.clone().into(),
+            revoked: Arc::new(manifest.revoked_serials.iter().cloned().collect()),
             members: Members {
                 version: manifest.members_version,
                 all: manifest.members.iter().map(Member::from).collect(),
@@ -219,6 +233,7 @@ mod tests {
             archived: Index(7),
             following: wire::checkpoint::Following { source: 5, ..Default::default() }.into(),
             ancestry: Some(wire::checkpoint::Ancestry { id: 6, ..Default::default() }).into(),
+            revoked: Arc::new(["serial".into()].into()),
         }
     }
 
@@ -233,7 +248,8 @@ mod tests {
 
     #[test]
     fn digest_covers_the_store_and_every_replicated_part() {
-        let changes: [fn(&mut ClusterState); 14] = [
+        let changes: [fn(&mut ClusterState); 15] = [
+            |state| state.revoked = Arc::default(),
             |state| state.ancestry = Ancestry::default(),
             |state| state.following = Following::default(),
             |state| state.times = Times::default(),

@@ -16,8 +16,10 @@ use crate::net::tls::socket::{Records, TlsSocket};
 use crate::net::tls::source_address;
 use crate::net::tls::trust::Trust;
 use crate::settings::tls::{Side, TlsSettings};
+use bytes::Bytes;
 use cert_path::{Certificate, Presenter, Refusal};
 use rustls::pki_types::{CertificateDer, ServerName};
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -106,7 +108,14 @@ impl Credentials {
         let authorities =
             trust.authorities.iter().filter(|_| is_checked).flat_map(|it| it.fields());
         let names = authorities.map(|it| [it.subject.as_bytes(), &it.serial[..]].concat());
-        [summary(names, "trusted"), trust.revocations.summary()]
+        let replicated = Arc::clone(&trust.revoked.borrow());
+        let serials = trust.revocations.serials().chain(replicated.iter().map(|it| &it[..]));
+        [summary(names, "trusted"), summary(serials.map(Vec::from), "revoked")]
+    }
+
+    /// Refuses the certificates with these serial numbers, and closes their connections.
+    pub fn set_revoked(&self, serials: &Arc<BTreeSet<Bytes>>) {
+        self.files.settings.revoked.send_replace(Arc::clone(serials));
     }
 
     /// Returns the reason why this side's CAs would refuse a client with this chain.
@@ -211,11 +220,12 @@ impl Credentials {
         let (distrust, is_distrusted) = watch::channel(false);
         if let Some(certificate) = &certificate {
             let accepted = (chain, presenter, Arc::clone(trust));
-            let (subject, materials) = (certificate.subject.clone(), self.files.subscribe());
+            let names = (certificate.subject.clone(), certificate.serial.clone());
+            let materials = self.files.subscribe();
             let counted = self.connected.count(certificate);
             tasks::spawn_on(&self.thread, async move {
                 let _counted = counted;
-                check_again(subject, accepted, materials, distrust).await;
+                check_again(names, accepted, materials, distrust).await;
             });
         }
         let mut grace = DISTRUST_GRACE;
@@ -230,17 +240,19 @@ impl Credentials {
     }
 }
 
-/// Checks an accepted chain against each new CA bundle and revocation list, while its connection
+/// Checks an accepted chain against each new CA bundle and revocation, while its connection
 /// lives. Otherwise a revoked peer would keep receiving data.
 async fn check_again(
-    subject: String,
+    (subject, serial): (String, Vec<u8>),
     (chain, presenter, mut trust): (Vec<CertificateDer<'static>>, Presenter, Arc<Trust>),
     mut materials: watch::Receiver<Arc<Material>>,
     distrust: watch::Sender<bool>,
 ) {
+    let mut revoked = trust.revoked.subscribe();
     loop {
         trust = tokio::select! {
             () = distrust.closed() => return,
+            _ = revoked.wait_for(|all| all.contains(&serial[..])) => Arc::clone(&trust),
             changed = materials.wait_for(|new| !Arc::ptr_eq(&new.trust, &trust)) => match changed {
                 Ok(new) => Arc::clone(&new.trust),
                 Err(_) => return,

@@ -210,6 +210,7 @@ impl TlsSettings {
         Ok(Trust {
             authorities: files.parse(flags.ca, authorities)?,
             revocations: files.parse(flags.crl, Revocations::parse)?.unwrap_or_default(),
+            revoked: self.revoked.clone(),
             allowed: self.allowed.clone(),
             algorithms: self.provider.signature_verification_algorithms,
         })

@@ -71,12 +71,17 @@ impl Revocations {
                 !is_known && place < sent.len() || above.iter().any(|it| names(list, &it.issuer))
             };
             if self.0.iter().any(|(list, serials)| serials.contains(serial) && applies(list)) {
-                let serial: String = serial.iter().map(|byte| format!("{byte:02X}")).collect();
-                return Err(format!("the certificate {subject:?} with serial {serial} is revoked"));
+                return Err(revoked(certificate));
             }
         }
         Ok(())
     }
+}
+
+/// Returns the reason for refusing a revoked certificate.
+pub(super) fn revoked(Certificate { subject, serial, .. }: &Certificate) -> String {
+    let serial: String = serial.iter().map(|byte| format!("{byte:02X}")).collect();
+    format!("the certificate {subject:?} with serial {serial} is revoked")
 }
 
 /// Adds those of the candidates that are above the certificates, by their names.

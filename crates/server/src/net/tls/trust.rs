@@ -1,8 +1,8 @@
 //! The decision whether the certificate of a client or a peer is accepted.
 
-use crate::net::tls::revocations::Revocations;
+use crate::net::tls::revocations::{Revocations, revoked};
 use crate::net::tls::server_names::as_sent;
-use crate::settings::tls::AllowedNames;
+use crate::settings::tls::{AllowedNames, RevokedSerials};
 use cert_path::{Authorities, Certificate, Presenter, handshake};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::WebPkiSupportedAlgorithms;
@@ -20,6 +20,7 @@ pub struct Trust {
     /// `None` with self-signed peer certificates, which encrypt but identify no member.
     pub authorities: Option<Authorities>,
     pub revocations: Revocations,
+    pub revoked: RevokedSerials,
     pub allowed: AllowedNames,
     pub algorithms: WebPkiSupportedAlgorithms,
 }
@@ -38,6 +39,9 @@ impl Trust {
         let sent = chain.1.iter().map(|it| Certificate::parse(it)).chain([Ok(leaf.clone())]);
         let sent = sent.collect::<Result<_, _>>()?;
         self.revocations.check_chain(sent, authorities).map_err(refusal)?;
+        if self.revoked.borrow().contains(&leaf.serial[..]) {
+            return Err(refusal(revoked(&leaf)));
+        }
         self.allowed.check(&leaf).map_err(refusal)?;
         Ok(leaf)
     }

@@ -196,6 +196,9 @@ impl NodePorts {
         if known.version != was_known.version || !Arc::ptr_eq(&known.all, &was_known.all) {
             self.service.membership.publish(known.clone());
         }
+        if !Arc::ptr_eq(&now.cluster.revoked, &before.cluster.revoked) {
+            self.service.setup.keys.set_revoked(&now.cluster);
+        }
         if now.leader_contact != before.leader_contact {
             self.service.leader_contact.send_replace(now.leader_contact);
         }

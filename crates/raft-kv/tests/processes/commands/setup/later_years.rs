@@ -13,6 +13,7 @@ use crate::support::store::until;
 
 const ADMIN: &str = "raft-kv-cluster/admin";
 const SHOP: &str = "raft-kv-cluster/app-shop";
+const REJECTED: &str = "rejected the client certificate";
 
 impl Site {
     /// Founds a cluster of one member, with the application `shop`.
@@ -83,6 +84,39 @@ fn users_outlast_following_a_source_without_authentication() {
 }
 
 #[test]
+#[ignore = "needs Go"]
+fn authentication_outlasts_auth_disable_while_following_etcd() {
+    let (site, mut etcd) = (Site::new(), Cluster::new(Kind::Etcd, 1, &[]));
+    etcd.members[0].start();
+    block_on(etcd.wait_until_serving());
+    let url = format!("http://{}", etcd.endpoints()[0]);
+    let at_etcd = |words: &str| raft_kv(&format!("--endpoints={url} {words}")).succeeds();
+    for words in
+        ["put /secret hidden", "user add root:pw", "user grant-role root root", "auth enable"]
+    {
+        at_etcd(words);
+    }
+    site.setup(&format!("cluster {}", member("m1")), true, "m1.bundle");
+    fs::write(site.path("password"), "pw").unwrap();
+    let login = format!(
+        "ETCD_FOLLOW_USER=root\nETCD_FOLLOW_PASSWORD_FILE={}\n",
+        site.path("password").display()
+    );
+    fs::write(site.path("raft-kv-cluster/settings.env"), login).unwrap();
+    site.setup("renew", true, "m1.bundle");
+    site.install("m1", "--new", true, "founds");
+    let _m1 = site.start("m1");
+    site.setup("app shop", true, "app-shop");
+    site.prints(ADMIN, &format!("follow start {url}"), true, "Following");
+    site.until_prints(ADMIN, "get /secret", true, "hidden");
+    at_etcd("--user=root:pw auth disable");
+    site.until_prints(ADMIN, "follow status", true, "keeps its own users");
+    site.prints(ADMIN, "follow promote --yes", true, "Promoted");
+    site.prints(SHOP, "get /secret", false, "permission denied");
+    site.prints(ADMIN, "auth status", true, "true");
+}
+
+#[test]
 fn snapshot_without_authentication_gets_the_first_users() {
     let (site, (_source, url)) = (Site::new(), open_source());
     raft_kv(&format!("--endpoints={url} snapshot save")).arg(site.path("etcd.db")).succeeds();
@@ -98,7 +132,8 @@ fn snapshot_without_authentication_gets_the_first_users() {
     site.install("m1", "--snapshot etcd.db", false, "not empty");
     let data = site.path("m1/var/lib/raft-kv");
     fs::rename(data.join("member"), data.join("member.old-1")).unwrap();
-    site.install("m1", "--snapshot etcd.db", true, "restored");
+    site.install("m1", "--bump-revision=5", false, "required");
+    site.install("m1", "--snapshot etcd.db --bump-revision=3000000000", true, "now 3000000002");
     let _m1 = site.start("m1");
     site.prints(ADMIN, "get /secret", true, "hidden");
 }
@@ -111,18 +146,35 @@ fn standby_serves_the_applications_of_its_primary_and_refuses_its_revoked_ones()
     let standby = format!("cluster {} --standby-of raft-kv-cluster", member("s1"));
     site.setup(&format!("{standby} --dir standby --shared-name localhost"), true, "follow start");
     site.setup(&format!("{standby} --dir standby"), true, "is up to date");
-    site.setup("revoke cart", true, "standby/s1.bundle");
+    site.setup("revoke cart", false, "the cluster of raft-kv-cluster/../standby may still accept");
     site.setup("install standby/s1.bundle --root s1 --new", true, "founds");
     let _s1 = site.start("s1");
     site.prints("standby/admin", &format!("follow start {}", site.url("m1")), true, "Following");
     site.until_prints("standby/admin", "status", true, "No problems");
     site.prints(SHOP, "put /shop/key kept", true, "OK");
     site.prints("standby/admin", "follow verify", true, "equal");
+    site.setup("app till", true, "app-till");
+    site.copy("raft-kv-cluster/app-till", "stolen");
+    site.setup("revoke till", true, "now refuse");
+    site.prints("stolen", &format!("--endpoints={} member list", site.url("s1")), false, REJECTED);
     drop(m1);
     site.until_prints("standby/admin", "follow promote --source-lost --yes", true, "Promoted");
     let at_standby = format!("--endpoints={}", site.url("s1").replace("127.0.0.1", "localhost"));
     site.prints(SHOP, &format!("{at_standby} get /shop/key"), true, "kept");
     site.until_prints("leaked", &format!("{at_standby} member list"), false, "");
+
+    site.prints("standby/admin", "snapshot save state.db", true, "");
+    site.setup(
+        "install raft-kv-cluster/m1.bundle --root spare --snapshot state.db",
+        true,
+        "is fenced",
+    );
+    let _spare = site.start("spare");
+    site.until_prints(ADMIN, "follow status", false, "fenced");
+    site.prints(SHOP, "put /shop/key lost", false, "");
+    site.prints(ADMIN, &format!("follow restart {} --yes", site.url("s1")), true, "");
+    site.prints(SHOP, &format!("{at_standby} put /shop/key later"), true, "OK");
+    site.until_prints(ADMIN, "get /shop/key", true, "later");
 }
 
 #[test]
@@ -151,7 +203,7 @@ fn standby_with_a_ca_of_its_own_fails_its_status_until_the_two_are_joined() {
 
 #[test]
 fn revocation_covers_earlier_certificates_and_outlasts_a_new_user_of_that_name() {
-    let (site, _m1) = Site::with_shop();
+    let (site, m1) = Site::with_shop();
     site.copy(SHOP, "leaked");
     site.setup("renew --force", true, "app-shop");
     site.copy("raft-kv-cluster/m1.bundle", "earlier.bundle");
@@ -165,16 +217,58 @@ fn revocation_covers_earlier_certificates_and_outlasts_a_new_user_of_that_name()
         assert!(site.path(SHOP).exists());
     }
     fs::remove_file(site.path("raft-kv-cluster/settings.env")).unwrap();
+    site.setup("revoke m1", false, "still uses an earlier certificate");
     site.setup("revoke shop", true, "certificates of shop: 2.");
-    site.prints("leaked", "get /shop/key", false, "permission denied");
-    site.prints(ADMIN, "status", false, "setup revoke");
-    site.setup("app shop", false, "install all bundles first");
-    site.install("m1", "--force", true, "keeps its data");
-    site.until_prints(ADMIN, "status", true, "No problems");
-    site.setup("install earlier.bundle --root m1 --force", false, "lacks revocations");
+    site.prints("leaked", "lease grant 60", false, REJECTED);
+    site.prints(ADMIN, "status", true, "No problems");
     site.setup("app shop", true, "app-shop");
     site.prints(SHOP, "lease grant 60", true, "granted");
-    site.until_prints("leaked", "lease grant 60", false, "");
+    site.prints(ADMIN, "defrag", true, "");
+    drop(m1);
+    let _m1 = site.start("m1");
+    site.wait_for("m1");
+    site.prints("leaked", "get /shop/key", false, REJECTED);
+    site.install("m1", "--force", true, "keeps its data");
+    site.setup("install earlier.bundle --root m1 --force", false, "lacks revocations");
+    site.prints(ADMIN, "status", true, "No problems");
+}
+
+#[test]
+fn revocation_ends_open_calls_and_locks_out_a_replaced_member_without_new_bundles() {
+    let (site, _m1) = Site::with_shop();
+    let granted = String::from_utf8(site.client(SHOP, "lease grant 3").stdout).unwrap();
+    let lease = granted.split(' ').nth(1).unwrap();
+    site.copy(SHOP, "deployed");
+    let _holder = site.spawn("deployed", &format!("lease keep-alive {lease}"));
+    site.setup(&format!("member {}", member("m2")), true, "m2.bundle");
+    site.install("m2", "", true, "joins");
+    let _m2 = site.start("m2");
+    site.wait_for("m2");
+    site.prints(ADMIN, &format!("lease timetolive {lease}"), true, "remaining");
+    site.setup("revoke shop", true, "now refuse");
+    site.until_prints(ADMIN, &format!("lease timetolive {lease}"), true, "expired");
+
+    site.setup(&format!("member {} --replace m2", member("m3")), true, "m3.bundle");
+    site.setup("revoke m2", false, "still a member");
+    site.until_prints(ADMIN, "member remove m2", true, "removed");
+    site.setup("revoke m2", true, "now refuse");
+    let client_url = site.url("m1");
+    let (host, port) = client_url.rsplit_once(':').unwrap();
+    for url in [&client_url, &format!("{host}:{}", port.parse::<u16>().unwrap() + 1)] {
+        let words = format!("--endpoints={url} member status");
+        site.prints("m2/etc/raft-kv/member", &words, false, REJECTED);
+    }
+}
+
+#[test]
+fn status_fails_for_a_revocation_that_the_cluster_has_missed() {
+    let (site, m1) = Site::with_shop();
+    drop(m1);
+    site.setup("revoke shop", false, "may still accept");
+    let _m1 = site.start("m1");
+    site.until_prints(ADMIN, "status", false, "setup revoke");
+    site.setup("revoke shop", true, "Its user is deleted");
+    site.prints(ADMIN, "status", true, "No problems");
 }
 
 #[test]
@@ -205,7 +299,7 @@ fn shared_name_and_revocation_reach_all_standbys() {
     }
     site.setup(&format!("cluster {m1} --shared-name db.example.com --force"), true, "c/c.bundle");
     site.setup("renew --force --dir b", true, "b.bundle");
-    site.setup("revoke root --dir b", true, "c/c.bundle");
+    site.setup("revoke root --dir b", false, "c/c.bundle");
 }
 
 #[test]
@@ -214,7 +308,8 @@ fn each_replacement_at_the_same_address_gets_a_new_key() {
     site.setup(&format!("cluster {m2} {}", member("m1")), true, "m2.bundle");
     for count in 1..=2 {
         site.setup(&format!("member {m2} --replace m2"), true, "m2.bundle");
-        site.setup("revoke m2", true, &format!("m2: {count}. It keeps its latest one"));
+        let issued = site.read("raft-kv-cluster/issued.txt");
+        assert_eq!(issued.matches("member-m2 ").count(), count);
     }
 }
 

@@ -28,8 +28,12 @@ pub fn implied_generation(promoted_at: i64, was_source_lost: bool) -> i64 {
 
 impl Following {
     /// Returns the state of a cluster that was restored from a backup of this generation.
-    pub fn restored(generation: i64) -> Following {
-        Following { generation, ..Following::default() }
+    pub fn restored(generation: i64, is_fenced: bool) -> Following {
+        let mut following = Following { generation, ..Following::default() };
+        if is_fenced {
+            following.fence(0);
+        }
+        following
     }
 
     /// Returns the generation of the cluster's data; 0 if no promotion is known.
@@ -110,6 +114,9 @@ impl Following {
         let may_keep_data = self.is_fenced() || self.stage() == Some(Stage::Following);
         if attach.revision == 0 && self.is_unused(parts.store.as_view(), parts.auth, parts.level) {
             self.follow(attach, first_copy(parts.store));
+            if let Phase::Standby(standby) = &mut self.phase {
+                standby.began_protected = parts.auth.is_enabled();
+            }
         } else if attach.revision == parts.store.revision().0 && may_keep_data {
             self.follow(attach, self.partial());
         } else {
@@ -123,9 +130,15 @@ impl Following {
     fn follow(&mut self, attach: &Attach, partial: Option<PartialCopy>) {
         let Following { session, first_attempt, attempts, user_changes, .. } = *self;
         let Following { jumps, relays, discarded_at, .. } = *self;
-        let keeps_users = self.keeps_users();
+        let Standby { keeps_users, began_protected, .. } =
+            self.standby().cloned().unwrap_or_default();
         *self = Following {
-            phase: Phase::Standby(Standby { partial, keeps_users, ..Standby::default() }),
+            phase: Phase::Standby(Standby {
+                partial,
+                keeps_users,
+                began_protected,
+                ..Standby::default()
+            }),
             source: attach.source,
             session: session.wrapping_add(1),
             first_attempt: if attempts == 0 { attach.first_attempt } else { first_attempt },
