@@ -18,12 +18,12 @@ use tokio::time::{Instant, sleep};
 
 const EPISODES: usize = 16;
 /// The time after which a late request has arrived.
-const LATE_MS: u64 = 10_500;
+pub(super) const LATE_MS: u64 = 10_500;
 
 #[test]
 fn two_clusters_break_no_rule_in_any_life() {
     let mut reached = Reached::default();
-    seeds(8).for_each(|seed| simulate(seed, &mut reached));
+    seeds(16).for_each(|seed| simulate(seed, &mut reached));
     reached.require(&[
         "switched over",
         "switched back",

@@ -6,7 +6,7 @@ use crate::host::SimHost;
 use crate::operators::Order;
 use crate::rules::keys;
 use crate::world::{World, ms};
-use proto::follow::StatusResponse;
+use proto::follow::{State, StatusResponse};
 use std::rc::Rc;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -25,7 +25,8 @@ const TO_STANDBY: [(&str, Order); 4] = [
 ];
 
 impl World {
-    /// Ends with a primary and a current standby, after at most one command at each cluster.
+    /// Ends with a primary and a current standby, after at most one command at each cluster; two after
+    /// a restore.
     pub(super) async fn recover(self: &Rc<World>) {
         self.set_mishaps(0);
         self.finish_orders().await;
@@ -61,6 +62,13 @@ impl World {
             }
         } else if !is_green(&self.status(standby)) && self.obey(standby, &TO_STANDBY).await {
             self.reach("advice leads to a standby");
+            // A key that a restored source deletes between the check and the copy looks lost.
+            if self.life().restored_at.is_some() {
+                self.until_steady().await;
+                if self.status(standby).state() == State::Broken {
+                    self.obey(standby, &TO_STANDBY).await;
+                }
+            }
         }
         // The primary cannot know that a cluster with a new id has replaced its old source.
         let primary = standby.other();

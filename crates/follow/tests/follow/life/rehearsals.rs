@@ -1,5 +1,6 @@
 //! The ways in which an operator tests a standby or a backup. Production must not notice any of them.
 
+use super::episodes::LATE_MS;
 use super::monitor::SETTLING_TIME;
 use crate::cluster::{SIDES, Side};
 use crate::faults::Fault;
@@ -14,6 +15,9 @@ const CUT_MS: u64 = 40_000;
 
 impl World {
     pub(super) async fn rehearse(self: &Rc<World>) {
+        // A late fence of an earlier switchover is not the rehearsal's.
+        self.recover().await;
+        sleep(ms(LATE_MS)).await;
         let mut standby = self.recovered_standby().await;
         // Only then does production watch the standby's machines.
         if !self.one_in(3) {
@@ -88,10 +92,9 @@ impl World {
                 .members
                 .iter()
                 .any(|it| it.of_rivals.borrow().values().any(Option::is_some));
-            assert_eq!(
-                is_reported,
-                production.following().promoted_at() > 0 && !production.following().is_stopped
-            );
+            // A cluster that was forced to become primary may never have had a source.
+            let own = production.following();
+            assert_eq!(is_reported, own.promoted_at() > 0 && own.source != 0 && !own.is_stopped);
         }
         self.reach(if has_withdrawn { "rehearsal has withdrawn" } else { "rehearsal was fenced" });
         self.must(standby, Order::Restart).await;
