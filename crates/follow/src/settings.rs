@@ -93,23 +93,25 @@ pub(crate) async fn poll_users<H: Host>(
             None => read_at.elapsed() >= BLIND_PAUSE.max(PAUSE_FACTOR * took),
         };
         if is_due {
-            let began = Instant::now();
             user_changes = cluster.following.user_changes;
-            refresh_users(host, source, session).await?;
-            (read_at, took) = (Instant::now(), began.elapsed());
+            took = refresh_users(host, source, session).await?;
+            read_at = Instant::now();
             // A script that changes many users causes few snapshots.
             sleep(2 * took).await;
         }
     }
 }
 
-/// Reads the users and roles from a snapshot, and commits them if they have changed.
+/// Reads the users and roles from a snapshot, and commits them if they have changed. Returns the time
+/// of the download, which stands for the load on the source.
 pub(crate) async fn refresh_users<H: Host>(
     host: &H,
     source: &Source<H::Connection>,
     session: u64,
-) -> Result<(), Error> {
+) -> Result<Duration, Error> {
+    let began = Instant::now();
     let mut snapshot = Download::begin(source).await?.finish(host, &|_, _, _| {}).await?;
+    let took = began.elapsed();
     // Taking them would erase the sign of the restore. A copy compares the keys first.
     if users_show_restore(&snapshot.auth, &host.state()) {
         return Err(Error::HistoryLost);
@@ -117,7 +119,8 @@ pub(crate) async fn refresh_users<H: Host>(
     keep_protection(host, source.kind, session, &mut snapshot.auth).await?;
     let users = changed_users(host, &snapshot.auth)?;
     drop(snapshot);
-    commit(host, session, CopiedSettings { users, ..CopiedSettings::default() }).await
+    commit(host, session, CopiedSettings { users, ..CopiedSettings::default() }).await?;
+    Ok(took)
 }
 
 /// Puts this cluster's users in place of the source's, if those would turn off an authentication that
@@ -132,7 +135,7 @@ pub(crate) async fn keep_protection(
 ) -> Result<(), Error> {
     let (has_identity, cluster) = (member.state().has_identity(), member.state().cluster);
     let is_own = cluster.following.is_in_first_copy()
-        || source == Kind::Etcd && cluster.following.standby().is_some_and(|it| it.began_protected);
+        || source == Kind::Etcd && cluster.following.began_protected;
     if !is_own || !cluster.auth.is_enabled() || users.is_enabled() {
         return Ok(());
     }

@@ -151,7 +151,7 @@ fn cluster(options: Cluster) -> Result<String, String> {
     let next_steps = primary.as_ref().map(|it| it.next_steps(&directory)).unwrap_or_default();
     report += &primary.map_or(Ok(String::new()), |it| it.link(&directory))?;
     if has_new_names {
-        report += &pairs::share_names(&directory)?;
+        report += &pairs::update_others(&directory)?;
     }
     if !is_new {
         return Ok(report
@@ -187,7 +187,9 @@ fn add(
     let is_same_name = replace.as_ref() == Some(&name);
     let renewal = if is_same_name { Renewal::NewMember(&name) } else { Renewal::Never };
     plan.add(member, replace)?;
-    let report = directory.update(&plan, renewal)?;
+    let mut report = directory.update(&plan, renewal)?;
+    // Only a warning, because a replacement may be urgent.
+    report += &pairs::update_others(directory).unwrap_or_else(|why| format!("Warning: {why}.\n"));
     Ok(format!(
         "{report}\nCopy {name}.bundle to its machine, and run `raft-kv setup install \
          {name}.bundle` there as root.\nGive clients their new client.env, which lists the member.\n{lockout}"

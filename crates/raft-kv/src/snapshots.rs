@@ -137,8 +137,14 @@ pub fn read_dataset(
     let modified = file.metadata().and_then(|file| file.modified()).ok();
     let time = modified.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
     let time = time.map_or("an unknown time".to_owned(), |time| cli::local_time(time.as_secs()));
-    let dataset =
-        Dataset { store, auth, generation, ancestry, source_level: Some(level), is_fenced: false };
+    let dataset = Dataset {
+        store,
+        auth,
+        generation,
+        ancestry,
+        source_level: Some(level),
+        ..Dataset::default()
+    };
     Ok((dataset, format!("the file, last modified at {time},")))
 }
 

@@ -9,7 +9,7 @@ use super::cluster_directory::{ClusterDirectory, Renewal, folder_of};
 use super::issued::Owner;
 use super::plan::Plan;
 use super::programs::Program;
-use super::revocation::is_known_to_all;
+use super::revocation::send_revocations;
 use super::{bundle, issued};
 
 /// Long enough for the first election of a cluster that has just been installed.
@@ -140,13 +140,10 @@ async fn require_earlier_keys_refused(
     let (revoked, valid): (Vec<_>, Vec<_>) = earlier.partition(|it| lists.has(&it.1));
     let family = if revoked.is_empty() { Vec::new() } else { directory.family()? };
     for (plan, directory) in family {
-        if !is_known_to_all(&administrator(&directory, &plan)?, &directory).await? {
-            return Err(format!(
-                "a member of {} may still accept the revoked certificates of {name}; start all \
-                 members and install their bundles, or choose another name",
-                directory.dir.display()
-            ));
-        }
+        let sent = send_revocations(&administrator(&directory, &plan)?, &directory).await;
+        sent.map_err(|why| {
+            format!("{name} had certificates before, and {why}, or choose another name")
+        })?;
     }
     if let Some(gap) = issued::of_lost_ca(directory)? {
         cli::print_error(format_args!(

@@ -1,5 +1,6 @@
 //! The administrator's directory: the CA, the plan, the bundles, and a folder for each client.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -78,9 +79,19 @@ impl ClusterDirectory {
 
     /// Makes all files match the plan. Returns a report.
     pub fn update(&self, plan: &Plan, renewal: Renewal<'_>) -> Result<String, String> {
+        Ok(self.report(&self.rewrite(plan, renewal)?))
+    }
+
+    /// Does the same in passing: renews nothing, and reports only changes.
+    pub fn refresh(&self, plan: &Plan) -> Result<String, String> {
+        let written = self.rewrite(plan, Renewal::Never)?;
+        Ok(if written.is_empty() { String::new() } else { self.report(&written) })
+    }
+
+    fn rewrite(&self, plan: &Plan, renewal: Renewal<'_>) -> Result<Vec<PathBuf>, String> {
         let wanted = self.all_files(plan, renewal)?;
         issued::record(self)?;
-        Ok(self.report(&self.write(wanted)?))
+        self.write(wanted)
     }
 
     /// Fails if [`ClusterDirectory::update`] would, and writes nothing.
@@ -256,8 +267,13 @@ impl ClusterDirectory {
 
     /// Returns the endpoints of the other clusters, as far as their directories are present.
     fn partner_urls(&self, plan: &Plan) -> Vec<String> {
-        let partners = plan.partners.iter().map(|it| ClusterDirectory { dir: self.dir.join(it) });
-        partners.filter_map(|it| it.plan().ok()).map(|it| it.endpoints()).collect()
+        let mut all = BTreeSet::new();
+        for partner in plan.partners.iter().map(|it| ClusterDirectory { dir: self.dir.join(it) }) {
+            let family = partner.family().unwrap_or_default().into_iter().map(|it| it.0);
+            let others = family.chain(partner.plan()).filter(|it| it.token != plan.token);
+            all.extend(others.map(|it| it.endpoints()));
+        }
+        Vec::from_iter(all)
     }
 
     fn bundle(&self, name: &Path, plan: &Plan) -> Result<Option<Bundle>, String> {

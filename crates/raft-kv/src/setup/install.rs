@@ -177,9 +177,10 @@ impl Installation<'_> {
     fn role_in_pair(&self) -> String {
         match &self.other_primary {
             Some(urls) => format!(
-                "This cluster is fenced, because the other one of its pair accepts writes. To make it a \
-                 standby, run\n`raft-kv follow restart {urls}`.\nTo put it in that one's place, run \
-                 `raft-kv follow fence` there, and `raft-kv follow unfence` here.\n"
+                "This cluster is fenced, because the other one of its pair accepts writes. If the \
+                 restored data is the\nbetter one, run `raft-kv follow fence` there, and `raft-kv follow \
+                 unfence` here. Otherwise discard it,\nand make this cluster a standby: `raft-kv follow \
+                 restart {urls}`.\n"
             ),
             None if self.options.intent() == Intent::Restore && self.bundle.follower.is_some() => {
                 "This cluster accepts writes. If the other one of its pair may return as a primary, \

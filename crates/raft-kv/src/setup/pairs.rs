@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::cluster_directory::{ClusterDirectory, Renewal};
+use super::cluster_directory::ClusterDirectory;
 use super::files::{self, Files, with_sections_of};
 use super::given_settings::{self, COMMON};
 use super::plan::Plan;
@@ -65,10 +65,7 @@ impl Primary {
                 ("ca.crt".into(), with_sections_of(&own.ca()?, &other.ca()?)),
                 (REVOKED.into(), revoked),
             ])?;
-            let updated = own.update(plan, Renewal::Never)?;
-            report.extend(
-                updated.lines().filter(|it| it.starts_with("wrote")).map(|it| format!("{it}\n")),
-            );
+            report += &own.refresh(plan)?;
         }
         Ok(report)
     }
@@ -85,13 +82,12 @@ impl Primary {
     }
 }
 
-/// Gives the other clusters the shared names of this one, and returns a report.
-pub fn share_names(directory: &ClusterDirectory) -> Result<String, String> {
+/// Gives the other clusters the shared names and the addresses of this one, and returns a report.
+pub fn update_others(directory: &ClusterDirectory) -> Result<String, String> {
     let (mut family, mut report) = (directory.family()?, String::new());
     let (own, _) = family.remove(0);
-    for (plan, partner) in family.into_iter().filter(|it| it.0.shared_names != own.shared_names) {
-        let shared_names = own.shared_names.clone();
-        report += &partner.update(&Plan { shared_names, ..plan }, Renewal::Never)?;
+    for (plan, partner) in family {
+        report += &partner.refresh(&Plan { shared_names: own.shared_names.clone(), ..plan })?;
     }
     Ok(report)
 }

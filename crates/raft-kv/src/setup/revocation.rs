@@ -80,7 +80,8 @@ pub fn run(options: &Options) -> Result<String, String> {
              `raft-kv setup cluster --force`, and repeat this command."
         }
     };
-    report += "\nThe members now refuse these certificates, and close their connections.\n";
+    report += "\nThe members now refuse these certificates, and close their connections. Install the \
+               bundles when\nit suits you, so that this also holds after a restore of an earlier state.\n";
     let Some(gap) = gap else { return Ok(report) };
     crate::backup::print(report)?;
     Err(format!("{name} may have further certificates: {gap}"))
@@ -136,13 +137,18 @@ async fn require_unused(
 ) -> Result<(), String> {
     let Owner::Member(name) = &effect.owner else { return Ok(()) };
     if let Some(member) = plan.members.iter().find(|it| it.name == *name) {
-        let revoked =
-            root(directory, &member.client_url())?.revoke_certificates(&effect.serials).await;
-        if revoked.is_err_and(|it| it.code() == Code::InvalidArgument) {
-            return Err(format!(
-                "nothing was revoked, because {name} still uses an earlier certificate; install its \
-                 latest bundle with `raft-kv setup install --force`, or stop the machine if it is lost"
-            ));
+        match root(directory, &member.client_url())?.revoke_certificates(&effect.serials).await {
+            Err(error) if error.code() == Code::InvalidArgument => {
+                return Err(format!(
+                    "nothing was revoked, because {name} still uses an earlier certificate; install its \
+                     latest bundle with `raft-kv setup install --force`, or stop the machine if it is lost"
+                ));
+            }
+            // Its machine may be in other hands.
+            Err(error) if error.is_transient() => cli::print_error(format_args!(
+                "Warning: {name} does not respond. The others will refuse it until it has its latest bundle."
+            )),
+            _ => {}
         }
     } else if let Ok(list) = root(directory, &plan.endpoints())?.member_list(false).await
         && list.members.iter().any(|it| it.name == *name)
@@ -191,16 +197,7 @@ async fn lock_out(effect: &Effect, pair: &[(Plan, ClusterDirectory)]) -> Result<
     let (mut failures, mut undeleted) = (Vec::new(), Vec::new());
     for (plan, directory) in pair {
         let client = root(directory, &plan.endpoints())?;
-        if let Err(error) = client.revoke_certificates(&effect.serials).await
-            && !is_known_to_all(&client, directory).await?
-        {
-            failures.push(format!(
-                "the cluster of {} may still accept the certificates ({error}). If it has not \
-                 finished its upgrade or has never run, install its bundles with `raft-kv setup \
-                 install --force BUNDLE`",
-                directory.dir.display()
-            ));
-        }
+        failures.extend(send_revocations(&client, directory).await.err());
         if let (Owner::Client(user), true) = (&effect.owner, effect.is_removed) {
             undeleted.extend(delete_with_role(&client, user).await.err().map(|it| it.to_string()));
         }
@@ -212,21 +209,34 @@ async fn lock_out(effect: &Effect, pair: &[(Plan, ClusterDirectory)]) -> Result<
         return Ok(());
     }
     Err(format!(
-        "the bundles have the revocation, but {}. Repeat this command once the clusters run",
+        "the bundles have the revocation, but {}. Then repeat this command",
         failures.join("; and ")
     ))
 }
 
-/// Returns whether all members of a cluster have the revocations of its directory.
-pub async fn is_known_to_all(
-    client: &Client,
-    directory: &ClusterDirectory,
-) -> Result<bool, String> {
-    let wanted = directory.revocations()?.1.summary();
+/// Sends a cluster all revocations that `setup` has made, because it may have missed earlier ones.
+/// That is not needed if all its members have the lists of its directory.
+pub async fn send_revocations(client: &Client, directory: &ClusterDirectory) -> Result<(), String> {
+    let (lists, mut serials) = (directory.revocations()?.1, Vec::new());
+    for (_, directory) in directory.family()? {
+        serials
+            .extend(issued::all(&directory)?.into_iter().map(|it| it.1).filter(|it| lists.has(it)));
+    }
+    let Err(error) = client.revoke_certificates(&serials).await else { return Ok(()) };
     let has_lists = |part: &MemberPart| {
-        part.settings.iter().any(|it| it.flag == "client-crl-file" && it.value == wanted)
+        part.settings.iter().any(|it| it.flag == "client-crl-file" && it.value == lists.summary())
     };
-    Ok(client.cluster_status(false).await.is_ok_and(|it| it.members.iter().all(has_lists)))
+    if client.cluster_status(false).await.is_ok_and(|it| it.members.iter().all(has_lists)) {
+        return Ok(());
+    }
+    let remedy = match error.code() {
+        Code::FailedPrecondition | Code::Unimplemented => {
+            "Run `raft-kv upgrade finish` there, or install its bundles and restart its members"
+        }
+        _ => "Start it, from the latest bundles if it has never run",
+    };
+    let path = directory.dir.display();
+    Err(format!("the cluster of {path} may still accept revoked certificates ({error}). {remedy}"))
 }
 
 fn root(directory: &ClusterDirectory, endpoints: &str) -> Result<Client, String> {

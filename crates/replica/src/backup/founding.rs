@@ -15,7 +15,9 @@ use crate::state::cluster::members::{Member, Members, VERSIONS_SKIPPED};
 use crate::state::feature_level::FeatureLevel;
 use crate::state::machine::StateMachine;
 use crate::state::schedule::Schedule;
+use bytes::Bytes;
 use raft::{Incarnation, Index, LogBase, Membership, Position, Term};
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use store::Store;
@@ -29,6 +31,8 @@ pub struct Dataset {
     pub store: Store,
     /// Users and roles.
     pub auth: Auth,
+    /// See [`ClusterState::revoked`].
+    pub revoked: Arc<BTreeSet<Bytes>>,
     /// See [`Following::generation`].
     pub generation: i64,
     /// The history of the data. A caller that raises the revision [ends](Ancestry::refound) it first.
@@ -82,6 +86,7 @@ pub fn found_cluster<D: Disk>(
     let cluster = ClusterState {
         feature_level: dataset.first_level(),
         ancestry: dataset.ancestry,
+        revoked: dataset.revoked,
         members: members.clone(),
         auth: Arc::new(dataset.auth.for_new_history()),
         following: Following::restored(dataset.generation, dataset.is_fenced),

@@ -167,6 +167,7 @@ impl Replay {
             generation,
             ancestry,
             source_level: Some(self.state.feature_level()),
+            revoked: self.state.cluster().revoked.clone(),
             is_fenced: false,
         }
     }

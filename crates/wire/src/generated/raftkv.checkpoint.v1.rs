@@ -414,7 +414,7 @@ pub struct Following {
     /// The users are this standby's own, because its source has no authentication.
     #[prost(bool, tag = "30")]
     pub keeps_users: bool,
-    /// The standby had authentication when it was new, before it followed.
+    /// The cluster had authentication before it first followed.
     #[prost(bool, tag = "31")]
     pub began_protected: bool,
 }

@@ -66,6 +66,8 @@ pub struct Following {
     pub source_position: Option<SourcePosition>,
     /// Whether the cluster was fenced since it last began to follow.
     pub was_fenced: bool,
+    /// Whether it had authentication before it first followed, as after `raft-kv setup`.
+    pub began_protected: bool,
     /// The clusters that it watches while it is a promoted primary, beside its source.
     pub rivals: Vec<Rival>,
     /// The clusters that have followed it since it became primary.
@@ -121,8 +123,6 @@ pub struct Standby {
     pub unexplained: Vec<u64>,
     /// Whether the users are its own, because the source has no authentication.
     pub keeps_users: bool,
-    /// Whether it had authentication when it was new, as after `raft-kv setup`.
-    pub began_protected: bool,
 }
 
 /// The progress of a standby towards a promotion.

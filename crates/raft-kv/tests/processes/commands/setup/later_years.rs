@@ -109,6 +109,9 @@ fn authentication_outlasts_auth_disable_while_following_etcd() {
     site.setup("app shop", true, "app-shop");
     site.prints(ADMIN, &format!("follow start {url}"), true, "Following");
     site.until_prints(ADMIN, "get /secret", true, "hidden");
+    site.prints(ADMIN, "follow detach --yes", true, "");
+    site.prints(ADMIN, "follow restart --yes", true, "");
+    site.until_prints(ADMIN, "follow verify", true, "equal");
     at_etcd("--user=root:pw auth disable");
     site.until_prints(ADMIN, "follow status", true, "keeps its own users");
     site.prints(ADMIN, "follow promote --yes", true, "Promoted");
@@ -263,12 +266,33 @@ fn revocation_ends_open_calls_and_locks_out_a_replaced_member_without_new_bundle
 #[test]
 fn status_fails_for_a_revocation_that_the_cluster_has_missed() {
     let (site, m1) = Site::with_shop();
+    site.setup("app cart", true, "app-cart");
     drop(m1);
-    site.setup("revoke shop", false, "may still accept");
+    site.setup("revoke cart", false, "may still accept");
     let _m1 = site.start("m1");
     site.until_prints(ADMIN, "status", false, "setup revoke");
     site.setup("revoke shop", true, "Its user is deleted");
     site.prints(ADMIN, "status", true, "No problems");
+}
+
+#[test]
+fn revocation_outlasts_a_restore_with_an_earlier_bundle() {
+    let site = Site::new();
+    let backup = format!("--backup-url file://{}", site.path("archive").display());
+    site.setup(&format!("cluster {} {backup}", member("m1")), true, "m1.bundle");
+    site.install("m1", "--new", true, "founds");
+    let m1 = site.start("m1");
+    site.setup("app shop", true, "app-shop");
+    site.copy(SHOP, "leaked");
+    site.setup("renew --force", true, "app-shop");
+    site.copy("raft-kv-cluster/m1.bundle", "earlier.bundle");
+    site.setup("revoke shop --keep-latest", true, "now refuse");
+    site.until_prints(ADMIN, "backup now", true, "");
+    drop(m1);
+    site.setup("install earlier.bundle --root new --restore", true, "restored");
+    let _m1 = site.start("new");
+    site.prints(SHOP, "get /shop/key", true, "");
+    site.prints("leaked", "get /shop/key", false, REJECTED);
 }
 
 #[test]
@@ -298,6 +322,9 @@ fn shared_name_and_revocation_reach_all_standbys() {
         site.setup(&standby, true, "follow start");
     }
     site.setup(&format!("cluster {m1} --shared-name db.example.com --force"), true, "c/c.bundle");
+    let added = member("c2");
+    site.setup(&format!("member {added} --dir c"), true, "b/b.bundle");
+    assert!(site.read("b/b.bundle").contains(&added["c2=".len()..]));
     site.setup("renew --force --dir b", true, "b.bundle");
     site.setup("revoke root --dir b", false, "c/c.bundle");
 }

@@ -20,7 +20,6 @@ impl From<pb::Following> for Following {
                 relayed: stored.relayed,
                 unexplained: stored.unexplained.clone(),
                 keeps_users: stored.keeps_users,
-                began_protected: stored.began_protected,
             })
         };
         let phase = match stored.phase() {
@@ -49,6 +48,7 @@ impl From<pb::Following> for Following {
             is_verified: stored.is_verified,
             source_position: stored.source_position,
             was_fenced: stored.was_fenced,
+            began_protected: stored.began_protected,
             rivals: stored.rivals,
             standbys: stored.standbys,
             generation: stored.generation,
@@ -66,15 +66,8 @@ impl From<&Following> for pb::Following {
             Some(Stage::Promoting) => Stored::Promoting,
             Some(Stage::TakingOver) => Stored::TakingOver,
         };
-        let Standby {
-            stage: _,
-            partial,
-            difference,
-            relayed,
-            unexplained,
-            keeps_users,
-            began_protected,
-        } = following.standby().cloned().unwrap_or_default();
+        let Standby { stage: _, partial, difference, relayed, unexplained, keeps_users } =
+            following.standby().cloned().unwrap_or_default();
         pb::Following {
             phase: phase.into(),
             source: following.source,
@@ -100,7 +93,7 @@ impl From<&Following> for pb::Following {
             relayed,
             unexplained,
             keeps_users,
-            began_protected,
+            began_protected: following.began_protected,
             discarded_at: following.discarded_at,
             rivals: following.rivals.clone(),
             source_position: following.source_position,

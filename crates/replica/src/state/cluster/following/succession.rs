@@ -114,9 +114,7 @@ impl Following {
         let may_keep_data = self.is_fenced() || self.stage() == Some(Stage::Following);
         if attach.revision == 0 && self.is_unused(parts.store.as_view(), parts.auth, parts.level) {
             self.follow(attach, first_copy(parts.store));
-            if let Phase::Standby(standby) = &mut self.phase {
-                standby.began_protected = parts.auth.is_enabled();
-            }
+            self.began_protected = parts.auth.is_enabled();
         } else if attach.revision == parts.store.revision().0 && may_keep_data {
             self.follow(attach, self.partial());
         } else {
@@ -129,16 +127,11 @@ impl Following {
     /// Begins to follow, and keeps only the state that does not concern an earlier source.
     fn follow(&mut self, attach: &Attach, partial: Option<PartialCopy>) {
         let Following { session, first_attempt, attempts, user_changes, .. } = *self;
-        let Following { jumps, relays, discarded_at, .. } = *self;
-        let Standby { keeps_users, began_protected, .. } =
-            self.standby().cloned().unwrap_or_default();
+        let Following { jumps, relays, discarded_at, began_protected, .. } = *self;
+        let keeps_users = self.keeps_users();
         *self = Following {
-            phase: Phase::Standby(Standby {
-                partial,
-                keeps_users,
-                began_protected,
-                ..Standby::default()
-            }),
+            phase: Phase::Standby(Standby { partial, keeps_users, ..Standby::default() }),
+            began_protected,
             source: attach.source,
             session: session.wrapping_add(1),
             first_attempt: if attempts == 0 { attach.first_attempt } else { first_attempt },
