@@ -36,6 +36,8 @@ struct Election {
 enum Phase {
     /// Asking for pre-votes, in no new term yet (thesis, section 9.6).
     PreVote,
+    /// Letting another pre-candidate go first, until the next timeout.
+    Yielded,
     /// Asking for votes in a new term.
     Vote,
 }
@@ -82,7 +84,7 @@ impl Candidate {
     }
 
     pub(crate) fn is_pre_candidate(&self) -> bool {
-        self.phase == Phase::PreVote
+        self.phase != Phase::Vote
     }
 
     pub(crate) fn on_tick(&mut self, core: &mut Core) -> Transition {
@@ -105,7 +107,7 @@ impl Candidate {
     /// now. Otherwise the election would wait for another timeout. Members repeat in turn, by id,
     /// because two that did so at once would split the vote.
     pub(crate) fn on_connected(&mut self, core: &Core, peer: NodeId) {
-        if self.is_pre_candidate() && !self.pre_votes.contains_key(&peer) {
+        if self.phase == Phase::PreVote && !self.pre_votes.contains_key(&peer) {
             let earlier = core.membership().voters().filter(|voter| *voter < core.config.id);
             let ticks = 1 + Follower::turn(&core.config) * earlier.count() as u32;
             self.repeat_at.get_or_insert(self.elapsed + ticks);
@@ -115,9 +117,17 @@ impl Candidate {
     /// Asks a peer again that has refused its pre-vote, and now campaigns with a shorter log. It may
     /// have protected the leader for longer, and neither could win before another timeout.
     pub(crate) fn ask_again(&mut self, core: &mut Core, peer: NodeId) {
-        if self.is_pre_candidate() && self.pre_votes.get(&peer) == Some(&false) {
+        if self.phase == Phase::PreVote && self.pre_votes.get(&peer) == Some(&false) {
             self.pre_votes.remove(&peer);
             self.ask_for_pre_votes(core);
+        }
+    }
+
+    /// Abandons the pre-votes for a rival that this member has granted one. If both went on, both
+    /// could win theirs, and split the vote (see scripts/pre_vote_tie_goes_to_lower_id).
+    pub(crate) fn give_way(&mut self) {
+        if self.phase == Phase::PreVote {
+            (self.phase, self.repeat_at) = (Phase::Yielded, None);
         }
     }
 

@@ -250,13 +250,17 @@ impl Core {
         }
     }
 
-    /// Lets another candidate of this term begin the next one, if its log is longer, or equal and its id
-    /// is lower. Without pre-votes, nobody sees a campaign before its vote is on disk, so chance alone
-    /// may split many votes in a row (see scripts/election_split_vote_yields_to_lower_id).
+    /// Returns whether a rival wins a tie with this member: its log is longer, or equal and its id is lower.
+    pub(crate) fn comes_after(&self, rival: NodeId, last: Position) -> bool {
+        (last, self.config.id) > (self.log.last(), rival)
+    }
+
+    /// Lets another candidate of this term begin the next one, if it wins the tie. Without pre-votes,
+    /// nobody sees a campaign before its vote is on disk, so chance alone may split many votes in a row
+    /// (see scripts/election_split_vote_yields_to_lower_id).
     pub(crate) fn yield_to(&mut self, rival: NodeId, last: Position) {
         let HardState { term, vote } = self.hard_state;
-        let comes_first = (last, self.config.id) > (self.log.last(), rival);
-        if comes_first && vote == Some(self.config.id) && !self.config.pre_vote {
+        if self.comes_after(rival, last) && vote == Some(self.config.id) && !self.config.pre_vote {
             self.yielded_in = Some(term);
         }
     }

@@ -39,11 +39,16 @@ pub(crate) struct Progress {
 /// The way in which entries are sent.
 #[derive(Clone, Debug, Hash)]
 enum Flow {
-    /// The leader does not know where the logs part: it sends one append at a time until one is
-    /// accepted.
+    /// The leader does not know where the logs part: it sends one append for each sign of life until
+    /// one is accepted. Each continues the one before, because a peer whose disk has stalled may hold
+    /// their entries in memory, and cannot acknowledge them.
     Probe {
         /// Whether an append is on its way.
         waiting: bool,
+        /// The index at which the first of these appends began.
+        first: Index,
+        /// The bytes of their entries.
+        bytes: usize,
     },
     /// Appends follow each other without waiting for answers, limited by bytes in flight.
     Replicate {
@@ -64,7 +69,7 @@ impl Progress {
             lost: Index(0),
             lacked_base: None,
             next: last.next(),
-            flow: Flow::Probe { waiting: false },
+            flow: Flow::Probe { waiting: false, first: last.next(), bytes: 0 },
             commit_sent: Index(0),
             active: true,
             was_active: true,
@@ -139,16 +144,25 @@ impl Progress {
     pub(crate) fn may_send(&self, in_flight_bytes_max: usize) -> bool {
         self.fetching.is_none()
             && match self.flow {
-                Flow::Probe { waiting } => !waiting,
-                Flow::Replicate { bytes, .. } => bytes < in_flight_bytes_max,
+                Flow::Probe { waiting, .. } => !waiting,
+                Flow::Replicate { .. } => self.has_window(in_flight_bytes_max),
             }
+    }
+
+    /// Returns whether the next append may carry entries.
+    pub(crate) fn has_window(&self, in_flight_bytes_max: usize) -> bool {
+        let (Flow::Probe { bytes, .. } | Flow::Replicate { bytes, .. }) = self.flow;
+        bytes < in_flight_bytes_max
     }
 
     /// Records an append that leaves, with entries of `size` bytes up to `last`.
     pub(crate) fn sent(&mut self, last: Index, size: usize, commit: Index) {
         self.probe_due = false;
         match &mut self.flow {
-            Flow::Probe { waiting } => *waiting = true,
+            Flow::Probe { waiting, bytes, .. } => {
+                (*waiting, self.next) = (true, last.next());
+                *bytes += size;
+            }
             Flow::Replicate { in_flight, bytes } => {
                 if last >= self.next {
                     in_flight.push_back((last, size));
@@ -209,7 +223,7 @@ impl Progress {
     pub(crate) fn rejected(&mut self, prev: Index, hint: Index) -> bool {
         let stale = prev <= self.matched && prev > Index(0)
             || match self.flow {
-                Flow::Probe { .. } => prev != self.next.prev(),
+                Flow::Probe { first, .. } => !(first..=self.next).contains(&prev.next()),
                 Flow::Replicate { .. } => prev <= self.matched || prev >= self.next,
             };
         if stale {
@@ -229,7 +243,7 @@ impl Progress {
     /// peer's next sign of life. Returns whether that is news.
     pub(crate) fn lacks_base(&mut self, base: Index) -> bool {
         self.next = base.next();
-        self.flow = Flow::Probe { waiting: true };
+        self.flow = Flow::Probe { waiting: true, first: self.next, bytes: 0 };
         self.lacked_base.replace(base) != Some(base)
     }
 
@@ -246,23 +260,25 @@ impl Progress {
             && (self.needs_checkpoint() || (Index(1)..base).contains(&self.matched))
     }
 
-    /// Starts again after `matched`, because what was in flight may be lost. While probing, repeats the last
+    /// Starts again after `matched`, because what was in flight may be lost. While probing, repeats the first
     /// probe: as long as nothing matched, to start after `matched` would send the whole log.
     pub(crate) fn reset(&mut self) {
-        self.probe(if self.is_probing() { self.next } else { self.matched.next() });
+        self.probe(match self.flow {
+            Flow::Probe { first, .. } => first,
+            Flow::Replicate { .. } => self.matched.next(),
+        });
     }
 
-    /// Allows the next probe after a sign of life: the last one was lost, or is harmless when
-    /// repeated.
+    /// Allows the next probe after a sign of life. The peer rejects it if the last one was lost.
     pub(crate) fn unpause(&mut self) {
-        if let Flow::Probe { waiting } = &mut self.flow {
+        if let Flow::Probe { waiting, .. } = &mut self.flow {
             *waiting = false;
         }
     }
 
     fn probe(&mut self, next: Index) {
         self.next = next.max(self.matched.next());
-        self.flow = Flow::Probe { waiting: false };
+        self.flow = Flow::Probe { waiting: false, first: self.next, bytes: 0 };
         self.commit_sent = Index(0);
         self.probe_due = false;
         self.fetching = None;

@@ -22,12 +22,13 @@ pub(crate) fn replicate(core: &mut Core, progress: &mut Progress, peer: NodeId) 
         if next > last && !progress.is_probing() {
             break;
         }
+        let has_window = progress.has_window(core.config.inflight_bytes_max);
         match core.log.slice(next, last, core.config.append_bytes_max) {
             Slice::OnDisk(to) if !progress.is_probing() => {
                 progress.fetching = Some(next);
                 core.fetch(FetchFor::Peer(peer), next, to);
             }
-            Slice::Entries(entries) if !progress.may_lack_base(base) => {
+            Slice::Entries(entries) if has_window && !progress.may_lack_base(base) => {
                 append(core, progress, peer, entries);
             }
             // Find out first where the logs part; then send entries, or read them from disk.

@@ -124,7 +124,7 @@ impl Role {
             // A refusal could make the sender abandon the election that this vote is for.
             (Body::PreVote { .. }, _) if core.is_writing_vote() => Transition::Stay,
             (Body::PreVote { last, is_in_every_quorum }, _) => {
-                self.on_pre_vote(core, from, term, core.is_up_to_date(last, is_in_every_quorum))
+                self.on_pre_vote(core, from, term, last, is_in_every_quorum)
             }
             (Body::Vote { last, is_in_every_quorum, .. }, _) => {
                 self.on_vote(core, from, incarnation, last, is_in_every_quorum)
@@ -184,14 +184,19 @@ impl Role {
         core: &mut Core,
         from: NodeId,
         term: Term,
-        is_up_to_date: bool,
+        last: Position,
+        is_in_every_quorum: bool,
     ) -> Transition {
         let ours = core.hard_state.term;
+        let is_up_to_date = core.is_up_to_date(last, is_in_every_quorum);
         let granted = term > ours && is_up_to_date && !self.protects_leader(core, from);
         let term = if granted { term } else { ours };
         core.send_in(term, from, Body::PreVoteReply { granted });
         match self {
             Role::Candidate(candidate) if !is_up_to_date => candidate.ask_again(core, from),
+            Role::Candidate(candidate) if granted && core.comes_after(from, last) => {
+                candidate.give_way();
+            }
             Role::Follower(follower) if !granted => follower.note_campaign(core),
             Role::Candidate(_) | Role::Follower(_) | Role::Leader(_) => {}
         }
