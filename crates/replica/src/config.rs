@@ -70,7 +70,7 @@ impl SpaceLimits {
     /// `memory`.
     pub fn quota_for(&self, size: u64, memory: u64) -> u64 {
         let of_memory = self.memory_bytes.unwrap_or(u64::MAX);
-        let scaled = if size <= memory {
+        let scaled = if size == memory || self.memory_bytes.is_none() {
             of_memory
         } else {
             let scaled = u128::from(of_memory) * u128::from(size) / u128::from(memory.max(1));

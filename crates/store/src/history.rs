@@ -17,6 +17,10 @@ const PAGE_BITS: u32 = if cfg!(test) { 1 } else { 4 };
 const PAGE: usize = 1 << PAGE_BITS;
 /// Bytes that a copy of a page counts as: each child's reference count is in memory of its own.
 const PAGE_COPY_BYTES: usize = PAGE * 64;
+/// Bytes of memory that a page takes, and a block beside its records, as `tests/store_memory.rs`
+/// measures them.
+const PAGE_BYTES: u64 = 280;
+const BLOCK_BYTES: u64 = 176;
 /// Versions of a key between two that have a skip link of their own.
 const SKIP_STRIDE: u64 = if cfg!(test) { 2 } else { 8 };
 
@@ -44,6 +48,8 @@ pub(crate) struct History {
     first: Address,
     /// The sizes of all reachable records.
     reachable: Sizes,
+    /// Bytes of the pages, and of the blocks beside their records.
+    structure_bytes: u64,
     /// Number of all tombstones ever pushed.
     deletions: u64,
     /// Bytes of the blocks that were repacked or removed, and of discarded values that no file has.
@@ -180,6 +186,10 @@ impl History {
     /// Returns the sizes of all reachable records.
     pub(crate) fn sizes(&self) -> &Sizes {
         &self.reachable
+    }
+
+    pub(crate) fn structure_bytes(&self) -> u64 {
+        self.structure_bytes
     }
 
     pub(crate) fn sealed_value_bytes(&self) -> u64 {
@@ -522,34 +532,44 @@ impl History {
                 let mut pages = [const { None }; PAGE];
                 pages[0] = Some(below);
                 self.root = Some(Arc::new(Page::Pages(pages)));
+                self.structure_bytes += PAGE_BYTES;
             }
         }
-        set(&mut self.root, self.levels, number, block)
+        set(&mut self.root, self.levels, (number, block), &mut self.structure_bytes)
     }
 }
 
 /// Puts a block below a page, or removes it and the pages that are empty then. Returns the bytes of the
 /// pages that were copied.
-fn set(page: &mut Option<Arc<Page>>, level: u32, number: u64, block: Option<Block>) -> usize {
+fn set(
+    page: &mut Option<Arc<Page>>,
+    level: u32,
+    (number, block): (u64, Option<Block>),
+    structure_bytes: &mut u64,
+) -> usize {
     let at = child(number, level);
     let empty = || match level {
         0 => Arc::new(Page::Blocks([const { None }; PAGE])),
         _ => Arc::new(Page::Pages([const { None }; PAGE])),
     };
+    *structure_bytes += PAGE_BYTES * u64::from(page.is_none());
     let shared = page.get_or_insert_with(empty);
     let mut copied = if Arc::get_mut(shared).is_none() { PAGE_COPY_BYTES } else { 0 };
     let is_empty = match Arc::make_mut(shared) {
         Page::Blocks(blocks) => {
+            *structure_bytes += BLOCK_BYTES * u64::from(block.is_some());
+            *structure_bytes -= BLOCK_BYTES * u64::from(blocks[at].is_some());
             blocks[at] = block;
             blocks.iter().all(Option::is_none)
         }
         Page::Pages(pages) => {
-            copied += set(&mut pages[at], level - 1, number, block);
+            copied += set(&mut pages[at], level - 1, (number, block), structure_bytes);
             pages.iter().all(Option::is_none)
         }
     };
     if is_empty {
         *page = None;
+        *structure_bytes -= PAGE_BYTES;
     }
     copied
 }

@@ -71,3 +71,25 @@ fn values_that_overflow_a_block_take_little_more_than_their_size() {
         assert!(held < payload / 10 * 11, "values of {sizes:?} bytes: {held} for {payload}");
     }
 }
+
+#[test]
+fn keys_that_outlive_the_versions_around_them_count_their_blocks_and_pages() {
+    let _alone = ALONE.lock();
+    for (keys, overwrites) in [(4000, 64), (500, 1100)] {
+        let region = Region::new(&ALLOCATOR);
+        let mut store = Store::new();
+        for n in 1..=keys {
+            put(&mut store, n, 10);
+            (0..overwrites).for_each(|_| put(&mut store, 0, 10));
+            store.apply(&Command::Compact(Compact { revision: store.revision().0 })).unwrap();
+            while store.sweep(usize::MAX) {}
+        }
+        let change = region.change();
+        let (held, said) =
+            ((change.bytes_allocated - change.bytes_deallocated) as u64, store.memory());
+        assert!(
+            (held / 5 * 3..=held).contains(&said),
+            "{overwrites} overwrites: {said}, not {held}"
+        );
+    }
+}

@@ -26,9 +26,14 @@ impl View {
     }
 
     /// Returns about how much memory the store takes without its [`values::Cache`], in bytes.
+    ///
+    /// A member allows half as much again for blocks and pages. Keys that have outlived the versions
+    /// around them need more, because each keeps a block, so the result then rises to cover those.
     pub fn memory(&self) -> u64 {
         let sizes = self.history.sizes();
-        self.size() - sizes.separate_bytes.saturating_sub(SEPARATE_OVERHEAD * sizes.separate)
+        let records =
+            self.size() - sizes.separate_bytes.saturating_sub(SEPARATE_OVERHEAD * sizes.separate);
+        records.max((records + self.history.structure_bytes()) / 3 * 2)
     }
 
     /// Returns the size of the store, in bytes: the keys and values of all versions held, and what each
