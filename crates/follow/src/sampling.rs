@@ -20,20 +20,33 @@ const PAGE_KEYS: usize = 1000;
 const PAGE_BYTES: usize = 1 << 20;
 const PAGE_PAUSE: Duration = Duration::from_secs(1);
 const PASS_PAUSE: Duration = Duration::from_secs(30);
+/// The time that later passes take for each KiB, so that an idle standby causes little traffic.
+const LATER_KIB_PAUSE: Duration = Duration::from_secs(4);
+/// The time within which a later pass ends all the same.
+const LATER_PASS_MAX: Duration = Duration::from_secs(24 * 3600);
+/// The bytes of a response for each key, beside the key and its value.
+const KEY_OVERHEAD: usize = 24;
 
-/// Compares all keys again and again, and reports the revision at which each pass began.
+/// Compares all keys again and again, and reports the revision at which each pass began. Only the
+/// first pass of a session is fast, because a promotion may wait for it, and the source may have changed.
 pub(crate) async fn sample(
     member: &impl Member,
     source: &Source<impl Connection>,
     session: u64,
 ) -> Result<Infallible, Error> {
+    let (mut kib_pause, mut pause) = (Duration::ZERO, PAGE_PAUSE);
     loop {
         let first = member.state().store.revision().0;
-        let mut next = Some(Bytes::from_static(b"\0"));
+        let (mut next, mut pass_bytes) = (Some(Bytes::from_static(b"\0")), 0);
         while let Some(key) = next {
-            sleep(PAGE_PAUSE).await;
-            next = compare_page(member, source, key).await?;
+            sleep(pause).await;
+            let bytes;
+            (next, bytes) = compare_page(member, source, key).await?;
+            pass_bytes += bytes;
+            pause = PAGE_PAUSE.max(kib_pause * kib(bytes));
         }
+        kib_pause = LATER_KIB_PAUSE.min(LATER_PASS_MAX / kib(pass_bytes).max(1));
+        pause = PAGE_PAUSE.max(kib_pause * kib(pass_bytes.min(PAGE_BYTES)));
         let cluster = member.state().cluster;
         if !cluster.following.is_verified || cluster.following.verified < first {
             report(member, session, Finding::Verified(first)).await?;
@@ -42,12 +55,17 @@ pub(crate) async fn sample(
     }
 }
 
-/// Compares the page that begins with a key. Returns the key at which to continue, if any.
+fn kib(bytes: usize) -> u32 {
+    u32::try_from(bytes >> 10).unwrap_or(u32::MAX)
+}
+
+/// Compares the page that begins with a key. Returns the key at which to continue, if any, and the
+/// bytes of the page.
 async fn compare_page(
     member: &impl Member,
     source: &Source<impl Connection>,
     key: Bytes,
-) -> Result<Option<Bytes>, Error> {
+) -> Result<(Option<Bytes>, usize), Error> {
     let store = member.until(|state| state.has_reached(1)).await.store;
     let (revision, all) = (store.revision().0, Bytes::from_static(b"\0"));
     let rest = |key| Range { key, range_end: all.clone(), ..Range::default() };
@@ -58,14 +76,15 @@ async fn compare_page(
     drop(store);
     let (range_end, limit) = (end.clone().unwrap_or(all), own.len() as i64 + 1);
     let range = RangeRequest { key: key.clone(), range_end, revision, limit, ..Default::default() };
-    let Some(page) = source.range(range).await? else { return Ok(Some(key)) };
+    let Some(page) = source.range(range).await? else { return Ok((Some(key), 0)) };
+    let bytes = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len() + KEY_OVERHEAD).sum();
     let mut theirs = page.kvs.into_iter();
     for own in own {
         require_same(own, theirs.next(), revision)?;
     }
     match theirs.next() {
         Some(extra) => Err(Error::of_key(&extra.key, revision, "is missing here")),
-        None => Ok(end),
+        None => Ok((end, bytes)),
     }
 }
 
