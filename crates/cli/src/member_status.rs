@@ -11,9 +11,13 @@ use crate::session::Session;
 use crate::stdio::print_error;
 use crate::table::{Table, size};
 
+/// The number of removed members that are shown.
+const GONE_SHOWN_MAX: usize = 5;
+
 pub(crate) async fn show(session: &Session) -> Result<(), Failure> {
     let (client, _) = Observers::new(session)?.ask(false, sees_all).await?;
-    let status = client.member_status().await?;
+    let mut status = client.member_status().await?;
+    omit_long_gone(&mut status.members);
     let report = report_of(&client, false).await?;
     let rows = status.members.iter().map(|status| Row { status, report: report.as_ref() });
     let cells = |row: Row| {
@@ -37,6 +41,17 @@ pub(crate) async fn show(session: &Session) -> Result<(), Failure> {
         print_error(format_args!("Summary: {}", report.summary));
     }
     Ok(())
+}
+
+/// Keeps the last [`GONE_SHOWN_MAX`] of the members that are gone, which the server lists in the order
+/// of their removal.
+fn omit_long_gone(members: &mut Vec<MemberStatus>) {
+    let is_gone = |member: &MemberStatus| member.state() == MemberState::Gone;
+    let mut left = members.iter().filter(|it| is_gone(it)).count();
+    members.retain(|member| {
+        left -= usize::from(is_gone(member));
+        !is_gone(member) || left < GONE_SHOWN_MAX
+    });
 }
 
 /// Returns a line for each member that has not caught up; none if the cluster does not tell.

@@ -121,6 +121,8 @@ pub trait Ports {
     fn read_values(&mut self, entry: Index, request: ValueRequest);
     /// Lets the log on disk give up entries, after the writes that were handed to it before.
     fn release(&mut self, release: Release);
+    /// Has the disk complete a write that changes no data. [`Input::DiskProbed`] follows.
+    fn probe_disk(&mut self) {}
     /// Reports a compaction that a client requested, before the state after it is published.
     fn compacted(&mut self, _: Compaction) {}
     /// Makes this the state that readers see.
@@ -334,6 +336,7 @@ impl EventLoop {
             published,
             compactions,
             notices,
+            probes_disk,
             more: _,
         } = &mut self.outbox;
         for (to, message) in peers.drain(..) {
@@ -349,6 +352,9 @@ impl EventLoop {
         compactions.drain(..).for_each(|compaction| ports.compacted(compaction));
         if let Some(release) = release.take() {
             ports.release(release);
+        }
+        if std::mem::take(probes_disk) {
+            ports.probe_disk();
         }
         if let Some(published) = published.take() {
             ports.publish(published);

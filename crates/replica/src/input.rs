@@ -78,6 +78,8 @@ pub enum Input {
     Stopping,
     /// A measurement of the disk's space. A disk that reports none for seconds counts as stalled.
     DiskSpace(wal::Space),
+    /// An operator asks for this member's state, so an idle disk is probed now.
+    ProbeDisk,
     /// A durable write to the idle disk has taken this long.
     DiskProbed(std::time::Duration),
     /// The member's memory limit has changed, and with it these limits.

@@ -36,6 +36,8 @@ pub struct Outbox {
     pub values: Option<(Index, ValueRequest)>,
     /// Entries that the log on disk may give up.
     pub release: Option<Release>,
+    /// Whether the idle disk is to be probed. [`crate::Input::DiskProbed`] follows.
+    pub probes_disk: bool,
     /// There is more to do, without any input: the next round should come soon.
     pub more: bool,
 }

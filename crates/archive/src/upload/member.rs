@@ -54,8 +54,10 @@ pub struct Schedule {
     pub retention: Option<Duration>,
     /// The number of bases that the retention leaves, at least 1.
     pub bases_min: usize,
-    /// The time after which the objects of the newest state are read back again.
+    /// The time after which the new objects of the newest state are read back.
     pub verify_interval: Duration,
+    /// The time after which the others are read again.
+    pub reread_interval: Duration,
     /// The seconds whose small segments are merged into one.
     pub merged_seconds: u64,
     /// The time in which a member that stops, or no longer leads, may upload its last entries.

@@ -1,7 +1,7 @@
 //! Reads objects back, and uploads the corrupt ones again.
 //!
 //! Each pass reads everything that a restore of the newest state needs, the oldest base, and some
-//! older segments.
+//! older segments. It skips the objects that it has read within the last `reread_interval`.
 //! No object is removed for being corrupt, because the fault may be in the path that reads it.
 
 use super::status::Task;
@@ -17,7 +17,7 @@ use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 use store::Revision;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::warn;
 use wire::checkpoint::DataFile;
 
@@ -30,10 +30,15 @@ const BASE_POLL: Duration = Duration::from_millis(100);
 
 impl Uploader<'_> {
     pub(super) async fn scrub(&self) -> Infallible {
-        let mut older = Index(0);
+        let (mut older, mut done, mut reread_at) = (Index(0), Index(0), Instant::now());
         loop {
-            self.verified.borrow_mut().clear();
-            let mut done = Index(0);
+            let is_whole = reread_at <= Instant::now();
+            if is_whole {
+                self.verified.borrow_mut().clear();
+                done = Index(0);
+                reread_at =
+                    Instant::now() + self.schedule.within_retention(self.schedule.reread_interval);
+            }
             while !self
                 .reporter
                 .retry(Task::Scrub, async || self.scrub_newest(&mut done).await)
@@ -44,14 +49,16 @@ impl Uploader<'_> {
             let second = self.member.unix_time().as_secs();
             self.reporter.update(|status| status.verified_second = Some(second));
             let next = sleep(self.schedule.within_retention(self.schedule.verify_interval));
-            if let Err(error) = self.scrub_older(&mut older).await {
+            if (is_whole || older > Index(0))
+                && let Err(error) = self.scrub_older(&mut older).await
+            {
                 warn!(%error, "cannot verify the older states of the backup; retrying in the next pass");
             }
             next.await;
         }
     }
 
-    /// Returns whether the newest state is intact. `done` is the last entry that this pass has read.
+    /// Returns whether the newest state is intact. `done` is the last entry that was read.
     async fn scrub_newest(&self, done: &mut Index) -> io::Result<bool> {
         let Some((name, base)) = self.read_newest_base().await? else { return Ok(false) };
         self.scrub_base(name, &base).await?;
@@ -169,7 +176,7 @@ impl Uploader<'_> {
         Ok(())
     }
 
-    /// Returns the fault of a data file, unless this pass has read it already.
+    /// Returns the fault of a data file, unless it was read recently.
     pub(super) async fn fault_of_file(&self, name: DataName) -> io::Result<Option<io::Error>> {
         if self.verified.borrow().contains(&name) {
             return Ok(None);

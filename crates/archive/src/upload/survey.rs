@@ -20,6 +20,8 @@ use tracing::warn;
 
 /// The names in one response of S3. Each such page adds a check interval to the time between surveys.
 const PAGE_OBJECTS: usize = 1000;
+/// A survey reads the newest and the oldest base. These bytes of one count as the name of an object.
+const BASE_BYTES_PER_OBJECT: usize = 128;
 
 impl Uploader<'_> {
     pub(super) async fn survey(&self) -> Infallible {
@@ -61,7 +63,7 @@ impl Uploader<'_> {
         self.reporter.retry(Task::Survey, attempt).await
     }
 
-    /// Replaces the missing objects of the newest base. Returns the number of all data files.
+    /// Replaces the missing objects of the newest base. Returns the cost of that, in listed objects.
     async fn check_newest_base(&self) -> io::Result<usize> {
         let Some((name, base)) = self.read_newest_base().await? else { return Ok(0) };
         let present = self.data_objects().await?;
@@ -77,7 +79,7 @@ impl Uploader<'_> {
             self.base_bytes.set(Some(data_bytes(base.manifest.files())));
             self.change_tail(|_| {});
         }
-        Ok(present.len())
+        Ok(present.len() + base.manifest.encoded().len() / BASE_BYTES_PER_OBJECT)
     }
 
     async fn report_ranges(

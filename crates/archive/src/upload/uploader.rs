@@ -37,7 +37,7 @@ pub(super) struct Uploader<'a> {
     pub(super) is_base_outdated: Cell<bool>,
     /// The data files that are corrupt, and that the member no longer has.
     pub(super) corrupt: RefCell<BTreeSet<DataName>>,
-    /// The data files that were read in the current or last pass of the scrub.
+    /// The data files that the scrub has read since it last began to read all of them.
     pub(super) verified: RefCell<BTreeSet<DataName>>,
     /// Starts a survey early, because the ranges have changed.
     pub(super) survey_due: Notify,

@@ -35,6 +35,8 @@ pub struct Bucket {
     modified: Arc<Mutex<BTreeMap<Path, u64>>>,
     /// The list requests that S3 would have received.
     pub pages: Arc<AtomicU64>,
+    /// The objects that were read, in order.
+    pub reads: Mutex<Vec<Path>>,
 }
 
 impl Bucket {
@@ -130,6 +132,7 @@ impl ObjectStore for Bucket {
             let missing = Error::NotFound { path: path.to_string(), source: "lost".into() };
             return Err(if is_missing { missing } else { failure("internal error") });
         }
+        self.reads.lock().unwrap().extend((!options.head).then(|| path.clone()));
         self.objects.get_opts(path, options).await
     }
 

@@ -277,3 +277,37 @@ async fn oldest_base_that_is_removed_before_it_expires_is_reported() {
     assert!(node.status.borrow().lacks_beginning && node.catalog().await.lacks_beginning());
     assert!(!node.history().replaces_another().await.unwrap());
 }
+
+#[tokio::test(start_paused = true)]
+async fn backup_begins_after_more_terms_than_a_checkpoint_has_marks() {
+    let mut node = Node::new().await;
+    node.run(5, 4).await;
+    node.handle(replica::Input::CheckpointWanted);
+    let checkpoint = node.files().newest_checkpoint().unwrap();
+    for _ in 0..raft::LINEAGE_MARKS_MAX + 10 {
+        node = node.restart_without_checkpoints().await;
+    }
+    assert!(checkpoint.is_some() && node.files().newest_checkpoint().unwrap() == checkpoint);
+    node.upload(SCHEDULE, async { (node.run(5, 4).await, node.drain().await) }).await;
+    assert_eq!(node.restore(Point::Latest).await.unwrap(), node.revision());
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_archive_is_verified_at_each_interval_and_downloaded_rarely() {
+    let node = filled().await;
+    let [verify_interval, reread_interval] = [10, 100].map(Duration::from_secs);
+    let reads_of_data = || {
+        let reads = std::mem::take(&mut *node.bucket.reads.lock().unwrap());
+        reads.iter().filter(|path| path.as_ref().contains("/data/")).count()
+    };
+    let scenario = async {
+        node.run(250, 0).await;
+        assert!(reads_of_data() > 0);
+        node.run(600, 0).await;
+        assert_eq!(reads_of_data(), 0);
+        assert!(node.status.borrow().verified_second.unwrap() + 12 >= true_time().as_secs());
+        node.run(300, 0).await;
+        assert!(reads_of_data() > 0);
+    };
+    node.upload(Schedule { verify_interval, reread_interval, ..SCHEDULE }, scenario).await;
+}

@@ -26,6 +26,7 @@ pub const SCHEDULE: Schedule = Schedule {
     retention: None,
     bases_min: 1,
     verify_interval: Duration::from_secs(3600),
+    reread_interval: Duration::from_secs(3600),
     merged_seconds: 300,
     finish_timeout: Duration::from_secs(2),
     base_bytes_min: 100_000,
@@ -35,6 +36,7 @@ const IDENTITY: Identity = Identity { cluster: 0xc1, member: 1 };
 const EPOCH: Duration = Duration::from_secs(1_700_000_000);
 
 thread_local! {
+    static CHECKPOINT_BYTES: Cell<usize> = const { Cell::new(30_000) };
     static BEGAN: Cell<Instant> = Cell::new(Instant::now());
     static RANDOM: RefCell<SplitMix64> = RefCell::new(SplitMix64::new(test_seed()));
 }
@@ -98,6 +100,14 @@ impl Node {
         drop((files, process));
         disk.process_died();
         Node { states, seconds, ..Node::start(disk, bucket).await }
+    }
+
+    /// Restarts as a member whose log never grows enough for a checkpoint.
+    pub async fn restart_without_checkpoints(self) -> Node {
+        let usual = CHECKPOINT_BYTES.replace(1 << 30);
+        let node = self.restart().await;
+        CHECKPOINT_BYTES.set(usual);
+        node
     }
 
     /// Starts a member of a cluster of this size.
@@ -386,7 +396,7 @@ fn config(id: u64, size: u64, draw: u64) -> Config {
         raft: raft::Config { append_bytes_max: 1 << 16, tail_bytes_max: 1 << 16, ..base.raft },
         known_members: Members::first(members(size)),
         admitted_bytes_max: 1 << 20,
-        checkpoint_bytes: 30_000,
+        checkpoint_bytes: CHECKPOINT_BYTES.get(),
         space: SpaceLimits { is_archived: true, ..SpaceLimits::default() },
         ..base
     }

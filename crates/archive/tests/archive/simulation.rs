@@ -80,6 +80,7 @@ fn run(seed: u64, faults: &[Fault]) -> Vec<object_store::path::Path> {
         let schedule = Schedule {
             retention: pick(&[None, Some(RETENTION), Some(RETENTION)]),
             verify_interval: Duration::from_secs(25),
+            reread_interval: Duration::from_secs(25),
             merged_seconds: pick(&[4, 20]),
             interval: pick(&[3, 10, 10, 50]) * TICK,
             ..SCHEDULE

@@ -51,6 +51,8 @@ pub(crate) struct Checkpoints {
     due_at: u64,
     /// Whether the leader should request a checkpoint although the log has not grown.
     is_wanted: bool,
+    /// Whether this member has started with too many data files, and no checkpoint has merged any.
+    is_fragmented: bool,
     /// The error of the last checkpoint, if it has failed.
     pub(crate) failure: Option<std::io::ErrorKind>,
     /// Whether the last checkpoint has left sparse files to the next one.
@@ -82,6 +84,7 @@ impl Checkpoints {
             unwritten: Unwritten::default(),
             due_at: 0,
             is_wanted: false,
+            is_fragmented: on_disk.is_fragmented,
             failure: None,
             could_free_more: false,
             frees_spares: false,
@@ -158,7 +161,7 @@ impl Checkpoints {
             self.frees_spares =
                 self.sizes.has_shrunk(store_bytes, interval) && self.log_growth.is_idle(interval);
             self.sizes.note_frozen(store_bytes, false);
-
+            self.is_fragmented &= context.state.feature_level() < FeatureLevel::MERGED_FILES;
             (self.log_growth, self.due_at, self.is_wanted) =
                 (LogGrowth::default(), context.now, false);
         }
@@ -185,6 +188,7 @@ impl Checkpoints {
             && state.schedule().has_reached(bytes);
         (self.is_wanted
             || has_entries
+            || self.is_fragmented && level >= FeatureLevel::MERGED_FILES
             || self.unwritten.wants_checkpoint(state)
             || self.log_growth.wants_checkpoint(bytes, self.bytes))
             && level >= FeatureLevel::REQUESTED_CHECKPOINTS

@@ -147,8 +147,8 @@ impl<D: Disk> DiskWriter<D> {
         Ok(Input::DiskSpace(if self.is_blocked { none } else { self.storage.measure_space()? }))
     }
 
-    /// Makes the disk complete a write that changes no data. A driver does this while the log has no
-    /// writes. If the disk hangs, the measurements of its space stop, and the member notices.
+    /// Makes the disk complete a write that changes no data. A driver does this when the member asks
+    /// for it. If the disk hangs, the measurements of its space stop, and the member notices.
     ///
     /// # Errors
     /// The disk's. It ends the member.

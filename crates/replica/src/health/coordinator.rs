@@ -5,6 +5,7 @@ use crate::config::HistoryRetention;
 use crate::context::Context;
 use crate::health::agreement::{Agreement, Retention};
 use crate::health::cluster::{ClusterHealth, Observations, judge_cluster};
+use crate::health::disk_probes::DiskProbes;
 use crate::health::disk_speed::DiskSpeed;
 use crate::health::impairment::{Impairment, Impairments};
 use crate::health::lag::Lag;
@@ -38,6 +39,7 @@ pub(crate) struct Health {
     priorities: Priorities,
     pub(crate) last_handover: Option<(Term, NodeId)>,
     pub(crate) disk_speed: DiskSpeed,
+    pub(crate) disk_probes: DiskProbes,
     /// The last report of the disk's thread, which measures the space several times a second.
     disk_heard_at: u64,
     /// The last write in flight, and the time since which no write has completed.
@@ -82,6 +84,7 @@ impl Health {
             priorities: Priorities::default(),
             last_handover: None,
             disk_speed: DiskSpeed::new(election),
+            disk_probes: DiskProbes::default(),
             disk_heard_at: 0,
             writing: None,
             committing: (Index(0), 0),
@@ -98,7 +101,9 @@ impl Health {
 
     pub(crate) fn on_persisted(&mut self, ticket: Ticket, now: u64) {
         self.disk_heard_at = now;
-        self.disk_speed.on_persisted(ticket);
+        if self.disk_speed.on_persisted(ticket) {
+            self.disk_probes.note_sync(now);
+        }
         self.writing = self.writing.filter(|(last, _)| *last > ticket).map(|(last, _)| (last, now));
     }
 
@@ -210,6 +215,7 @@ impl Health {
         self.peers.retain(|_, (at, _)| now - *at <= times.timeout);
         self.agreement.retain(|id| !context.known_members().removed.contains(&id));
         self.observe(context, findings, outbox);
+        outbox.probes_disk |= self.begins_probe(now, status.leader);
         let peers = self.peers.iter().filter(|_| leads);
         let behind = peers.filter(|(_, (_, vitals))| vitals.ailment == Some(Ailment::Behind));
         let behind = behind.map(|(id, (_, vitals))| (*id, vitals.reached)).collect();
@@ -230,6 +236,15 @@ impl Health {
             let _ = context.node.transfer(Some(to));
             (self.last_handover, context.has_news) = (Some((status.term, to)), true);
         }
+    }
+
+    fn begins_probe(&mut self, now: u64, leader: Option<NodeId>) -> bool {
+        let healthy = self.peers.values().filter(|(_, vitals)| vitals.ailment.is_none());
+        self.disk_probes.note_cluster(leader, healthy.count());
+        if self.disk_speed.is_in_doubt() {
+            self.disk_probes.request();
+        }
+        self.writing.is_none() && self.disk_probes.begins(now, self.times)
     }
 
     /// Returns the member that should follow this leader, unless disks and ranks make no difference.
@@ -346,13 +361,19 @@ impl Health {
         }
     }
 
+    /// Returns whether all voters have declared their settings since this member's start.
+    pub(crate) fn knows_settings(&self, context: &Context) -> bool {
+        context.node.membership().voters().all(|id| id == context.id || self.agreement.knows(id))
+    }
+
     /// A voter that this member has not heard since its start may keep everything.
     fn longest_retention(&self, context: &Context) -> Retention {
-        let Health { agreement, declared, .. } = self;
-        let longest = agreement.retention(declared.retention);
-        let knows_all =
-            context.node.membership().voters().all(|id| id == context.id || agreement.knows(id));
-        if knows_all { longest } else { Retention { seconds: u64::MAX, ..longest } }
+        let longest = self.agreement.retention(self.declared.retention);
+        if self.knows_settings(context) {
+            longest
+        } else {
+            Retention { seconds: u64::MAX, ..longest }
+        }
     }
 
     fn has(&self, context: &Context, findings: Findings, impairment: Impairment) -> bool {

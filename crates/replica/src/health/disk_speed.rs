@@ -34,10 +34,15 @@ impl DiskSpeed {
         }
     }
 
-    pub(crate) fn on_persisted(&mut self, ticket: Ticket) {
-        if let Some((_, began)) = self.timed.take_if(|(timed, _)| *timed <= ticket) {
-            self.note(self.now.saturating_sub(began));
-        }
+    /// Returns whether a sync has completed.
+    pub(crate) fn on_persisted(&mut self, ticket: Ticket) -> bool {
+        let synced = self.timed.take_if(|(timed, _)| *timed <= ticket);
+        synced.map(|(_, began)| self.note(self.now.saturating_sub(began))).is_some()
+    }
+
+    /// Returns whether the next write may change the verdict.
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.was_last_slow != self.is_slow
     }
 
     /// Notes the duration of a durable write.

@@ -4,6 +4,7 @@
 pub(crate) mod agreement;
 pub(crate) mod cluster;
 pub(crate) mod coordinator;
+pub(crate) mod disk_probes;
 pub(crate) mod disk_speed;
 pub(crate) mod impairment;
 pub(crate) mod lag;

@@ -1,6 +1,6 @@
 //! The identities of the members' logs, as one member's log names them.
 
-use raft::{Admission, Incarnation, Index, Lineage, Node};
+use raft::{Admission, Incarnation, Lineage, Node};
 
 /// The identities of all members' logs, as one member's log tells them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -11,7 +11,7 @@ pub struct LogIdentities {
     pub admitted: Admission,
     /// Names the log that all of them share; 0 before its first entry is known to be committed.
     pub history: u64,
-    /// The newest marks, including those that are not committed.
+    /// The marks of all entries in the log, committed or not, and the newest before them.
     pub lineage: Lineage,
 }
 
@@ -22,7 +22,7 @@ impl LogIdentities {
         let is_current = (self.own, &self.admitted, self.history) == (own, admitted, history)
             && self.lineage.marks().next_back() == node.lineage().marks().next_back();
         (!is_current).then(|| {
-            let (admitted, lineage) = (admitted.clone(), node.lineage().up_to(Index(u64::MAX)));
+            let (admitted, lineage) = (admitted.clone(), node.lineage().clone());
             LogIdentities { own, admitted, history, lineage }
         })
     }

@@ -113,7 +113,7 @@ pub(super) fn decode_raft(
         Wire::Append(body) => Body::Append {
             prev: position(body.prev),
             prev_mark: Mark::of_number(body.prev_mark),
-            entries: body.entries.into_iter().map(decode_entry).collect::<Result<_, _>>()?,
+            entries: decode_entries(body.entries)?,
             commit: Index(body.commit),
         },
         Wire::Appended(body) => Body::Appended { matched: Index(body.matched) },
@@ -155,6 +155,16 @@ pub(super) fn decode_raft(
     };
     let (from, to) = (NodeId(message.from), NodeId(message.to));
     Ok(Message { from, to, term: Term(message.term), incarnation, body })
+}
+
+/// Copies the payloads of a short append. They stay in the log's tail for long, and would otherwise
+/// keep the whole buffer in which they have arrived, with all its other messages.
+fn decode_entries(mut entries: Vec<pb::Entry>) -> Result<Vec<Entry>, Unreadable> {
+    const COPIED_BYTES_MAX: usize = 1024;
+    if entries.iter().map(|entry| entry.payload.len()).sum::<usize>() <= COPIED_BYTES_MAX {
+        entries.iter_mut().for_each(|it| it.payload = bytes::Bytes::copy_from_slice(&it.payload));
+    }
+    entries.into_iter().map(decode_entry).collect()
 }
 
 /// An entry of a kind that only a newer release knows cannot be passed on as something else.

@@ -61,6 +61,7 @@ impl Replica {
             Input::Resized { space, admitted_bytes_max } => self.resize(space, admitted_bytes_max),
             Input::DiskSpace(space) => self.on_disk_space(space),
             Input::DiskProbed(took) => self.health.disk_speed.note(took),
+            Input::ProbeDisk => self.health.disk_probes.request(),
             Input::Following(vitals) => self.health.following = vitals,
             Input::Declared(declared) => self.health.declared = declared,
             Input::Stopping => self.on_stopping(outbox),
@@ -151,7 +152,7 @@ impl Replica {
 
     fn on_peer(&mut self, from: NodeId, message: PeerMessage, outbox: &mut Outbox) {
         match message {
-            PeerMessage::Raft(message) if self.has_no_memory_for(&message) => {}
+            PeerMessage::Raft(ref message) if self.has_no_memory_for(message) => {}
             // Who speaks was settled when the stream was opened.
             PeerMessage::Raft(message) if message.from == from => {
                 self.context.node.step(message);

@@ -26,6 +26,9 @@ const TRANSFER_ELECTIONS: u64 = 1;
 /// Longest election timeouts between two checkpoints for a peer that cannot apply an entry.
 const RESCUE_ELECTIONS: u64 = 2;
 
+/// Longest election timeouts between two rejections by a member that has no memory for entries.
+const REJECTION_ELECTIONS: u64 = 2;
+
 /// The current wait of the next entry. Times are ticks.
 #[derive(Debug, Default)]
 pub(super) struct ValueWait {
@@ -33,6 +36,8 @@ pub(super) struct ValueWait {
     stalled: Option<(Index, u64)>,
     /// The entry whose values could not be read, and the time of the next attempt.
     failed: Option<(Index, u64)>,
+    /// The time from which an append may be rejected again while there is no memory for entries.
+    reject_at: u64,
 }
 
 impl Replica {
@@ -63,11 +68,23 @@ impl Replica {
     }
 
     /// Returns whether an append must be dropped, because entries stay in memory until they are applied.
-    /// The leader sends them again.
-    pub(super) fn has_no_memory_for(&self, message: &Message) -> bool {
-        matches!(&message.body, Body::Append { entries, .. } if !entries.is_empty())
-            && self.is_apply_paused()
-            && self.context.node.status().pinned_bytes > self.context.limits.admitted_bytes_max
+    /// The leader sends them again after a rejection, so most appends that would cause one are dropped
+    /// too. The others let it notice that this member needs a checkpoint.
+    pub(super) fn has_no_memory_for(&mut self, message: &Message) -> bool {
+        let Body::Append { prev, entries, .. } = &message.body else { return false };
+        if !self.is_apply_paused() {
+            return false;
+        }
+        let (status, context) = (self.context.node.status(), &self.context);
+        if status.pinned_bytes <= context.limits.admitted_bytes_max {
+            return false;
+        }
+        let is_beyond_log = prev.index > status.last.index;
+        if entries.is_empty() && is_beyond_log && self.value_wait.reject_at <= context.now {
+            self.value_wait.reject_at = context.after_elections(REJECTION_ELECTIONS);
+            return false;
+        }
+        !entries.is_empty() || is_beyond_log
     }
 
     /// Runs after each round.

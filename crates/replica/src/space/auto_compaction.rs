@@ -1,6 +1,7 @@
 //! Automatic compaction: the revision up to which the leader discards history, and when.
 
 use crate::config::HistoryRetention;
+use crate::state::cluster::times::{Times, plausible_seconds};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -17,8 +18,10 @@ const HOUR: Duration = Duration::from_secs(3600);
 #[derive(Debug)]
 pub(crate) struct AutoCompaction {
     retention: Option<HistoryRetention>,
-    /// The revision at earlier times, oldest first.
+    /// Earlier revisions, each with the time at which it is a period old, in that order.
     samples: VecDeque<(Duration, i64)>,
+    /// Whether the samples include those from before this member's start.
+    has_resumed: bool,
     /// The time of the last sample, or of the last target by a number of revisions.
     last: Duration,
     target: i64,
@@ -30,8 +33,9 @@ pub(crate) struct AutoCompaction {
 
 impl AutoCompaction {
     pub(crate) fn new(retention: Option<HistoryRetention>) -> AutoCompaction {
-        let (samples, last) = (VecDeque::new(), Duration::ZERO);
-        AutoCompaction { retention, samples, last, target: 0, revision: 0, lowest_bytes: u64::MAX }
+        let (samples, has_resumed, last, target, revision) = Default::default();
+        let lowest_bytes = u64::MAX;
+        AutoCompaction { retention, samples, has_resumed, last, target, revision, lowest_bytes }
     }
 
     pub(crate) fn retention(&self) -> Option<HistoryRetention> {
@@ -45,6 +49,33 @@ impl AutoCompaction {
         store_bytes - self.lowest_bytes > free_bytes / 2
     }
 
+    /// Takes the ages of earlier revisions from the replicated `times`, once, so that a restart does
+    /// not begin the period again. `second` is the Unix time.
+    ///
+    /// Ages count up to the last write. So neither a clock that is wrong now, nor the time for which
+    /// a cluster was down or lay in a backup, discards history. From here on only ticks count.
+    pub(crate) fn resume(&mut self, now: Duration, times: &Times, second: u64) {
+        let Some(HistoryRetention::Period(period)) = self.retention else { return };
+        if std::mem::replace(&mut self.has_resumed, true) {
+            return;
+        }
+        let plausible = plausible_seconds(second);
+        let recorded = || times.iter().filter(|it| plausible.contains(&it.second));
+        let Some(newest) = recorded().next_back().map(|it| it.second.min(second)) else { return };
+        let (mut earlier, mut latest) = (Vec::<(Duration, i64)>::new(), 0);
+        for sample in recorded() {
+            // After a clock has gone back, a revision is still no older than those before it.
+            latest = sample.second.max(latest);
+            let left = period.saturating_sub(Duration::from_secs(newest.saturating_sub(latest)));
+            let steps = left.as_nanos().div_ceil(interval_of(period).as_nanos().max(1));
+            let due = now + interval_of(period).saturating_mul(steps as u32);
+            earlier.pop_if(|(at, _)| *at == due);
+            earlier.push((due, sample.revision.0));
+        }
+        self.samples.extend(earlier);
+        self.samples.make_contiguous().sort_unstable();
+    }
+
     /// Notes the store's `revision` at the time `now` since the start. Returns the revision up to
     /// which the store should be compacted; 0 if none.
     pub(crate) fn target(&mut self, now: Duration, revision: i64, is_space_short: bool) -> i64 {
@@ -55,13 +86,12 @@ impl AutoCompaction {
         match self.retention {
             None => {}
             Some(HistoryRetention::Period(period)) => {
-                if self.samples.is_empty() || now >= self.last + period.min(HOUR) / SAMPLES {
+                if self.samples.is_empty() || now >= self.last + interval_of(period) {
                     self.last = now;
-                    self.samples.push_back((now, revision));
+                    self.samples.push_back((now + period, revision));
                 }
-                while let Some((_, old)) = self.samples.pop_front_if(|(at, _)| now - *at >= period)
-                {
-                    self.target = old;
+                while let Some((_, old)) = self.samples.pop_front_if(|(due, _)| *due <= now) {
+                    self.target = self.target.max(old.min(revision));
                 }
             }
             Some(HistoryRetention::Revisions(kept)) => {
@@ -76,9 +106,47 @@ impl AutoCompaction {
     }
 }
 
+/// Returns the time between two compactions that keep this period.
+fn interval_of(period: Duration) -> Duration {
+    period.min(HOUR) / SAMPLES
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::cluster::times::TimeSample;
+
+    const EPOCH: u64 = 1_800_000_000;
+
+    /// Returns the targets at 0, 10 and 50 s after a start with a period of 100 s, where revision
+    /// n + 1 was recorded at the nth of these seconds.
+    fn resumed(seconds: &[u64], second: u64) -> [i64; 3] {
+        let mut times = Times::default();
+        for (revision, second) in (1..).map(store::Revision).zip(seconds.iter().copied()) {
+            times.record(TimeSample { second, revision });
+        }
+        let period = HistoryRetention::Period(Duration::from_secs(100));
+        let mut schedule = AutoCompaction::new(Some(period));
+        schedule.resume(Duration::ZERO, &times, second);
+        [0, 10, 50].map(|at| schedule.target(Duration::from_secs(at), 99, false))
+    }
+
+    #[test]
+    fn period_continues_after_a_start_from_the_last_write() {
+        let seconds = [0, 20, 25, 70, 120].map(|it| EPOCH + it);
+        assert_eq!(resumed(&seconds, EPOCH + 121), [2, 3, 4]);
+        assert_eq!(resumed(&seconds, EPOCH + 9_999_999), [2, 3, 4]);
+    }
+
+    #[test]
+    fn one_wrong_clock_discards_no_history_at_a_start() {
+        let [early, late, now] = [0, 30, 40].map(|it| EPOCH + it);
+        for wrong in [5, EPOCH - 9_999_999, EPOCH + 3600, EPOCH + 9_999_999] {
+            assert_eq!(resumed(&[early, wrong, late], now), [0; 3], "{wrong}");
+            assert_eq!(resumed(&[early, late, wrong], now), [0; 3], "{wrong}");
+            assert_eq!(resumed(&[early, late], wrong), [0; 3], "{wrong}");
+        }
+    }
 
     /// Returns the seconds at which the target changes, while the revision rises by one a second.
     fn changes(retention: HistoryRetention, seconds: u64, is_short: bool) -> Vec<(u64, i64)> {

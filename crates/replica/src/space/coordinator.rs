@@ -245,11 +245,17 @@ impl Space {
             self.disk.level() > DiskLevel::Ample || context.alarms().restrict(AlarmKind::NoSpace);
         let is_short = has_grown && quota.is_half_used(bytes) || is_full;
         let now = Duration::from_micros(self.tick.as_micros() as u64 * context.now);
-        let mut revision = self.compaction.target(now, state.revision().0, is_short);
         let agreed = self.compaction.retention().and_then(|own| health.agreed_history(own));
         if agreed != self.agreed_compaction.retention() {
             self.agreed_compaction = AutoCompaction::new(agreed);
         }
+        // A voter that has not been heard may keep a longer history.
+        if context.has_quorum() && health.knows_settings(context) {
+            for schedule in [&mut self.compaction, &mut self.agreed_compaction] {
+                schedule.resume(now, &state.cluster().times, context.next_second);
+            }
+        }
+        let mut revision = self.compaction.target(now, state.revision().0, is_short);
         // Another member's flags keep more history only while there is space for it.
         let agreed_revision = self.agreed_compaction.target(now, state.revision().0, false);
         if agreed != self.compaction.retention() && !is_full && !quota.is_half_used(bytes) {

@@ -94,6 +94,9 @@ impl FeatureLevel {
     pub const COMPRESSED_VALUES: FeatureLevel = FeatureLevel(19);
     /// Since this level a history has an [identity](crate::Ancestry), and a cluster may be detached.
     pub const HISTORIES: FeatureLevel = FeatureLevel(20);
+    /// Since this level checkpoints merge small data files. All members begin that together, so that
+    /// their files stay equal.
+    pub const MERGED_FILES: FeatureLevel = FeatureLevel(20);
 
     /// Returns the limits of a command's cost at this level, given those of one step.
     pub fn cost_limits(self, one_step: CostLimits) -> CostLimits {

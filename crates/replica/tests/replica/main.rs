@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+mod ageing;
 mod auth;
 mod bad_values;
 mod catching_up;

@@ -68,9 +68,7 @@ impl Shared {
 
     /// Waits until this member has every acknowledged change, if a leader can confirm that.
     pub(super) async fn catch_up(&self) {
-        if self.published.load().has_quorum {
-            let _ = self.read_barrier().await;
-        }
+        let _ = self.read_barrier_if_led().await;
     }
 
     /// Runs a check on the published state. If it fails, runs it again after catching up.

@@ -71,9 +71,7 @@ impl Shared {
     /// Lists the alarms. Without a leader, lists those that this member knows: an operator needs
     /// them most when the cluster is in trouble.
     async fn list_alarms(&self, kind: Option<AlarmKind>) -> Result<Vec<Alarm>, Status> {
-        if self.published.load().has_quorum {
-            self.read_barrier().await?;
-        }
+        self.read_barrier_if_led().await?;
         let published = self.published.load();
         let is_wanted = |alarm: &Alarm| kind.is_none_or(|kind| alarm.cause.kind() == kind);
         Ok(published.cluster.alarms.iter().filter(is_wanted).collect())

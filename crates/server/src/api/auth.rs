@@ -183,7 +183,7 @@ impl Served {
         // password change, the token ends wherever that change is known.
         tokio::select! {
             biased;
-            () = self.service.quorum_lost(|state| !state.has_quorum) => {}
+            () = self.service.leader_missed() => {}
             read = self.read(None) => return self.login_with(&read?.1, request).await,
         }
         let auth = Arc::clone(&self.service.published.load().cluster.auth);

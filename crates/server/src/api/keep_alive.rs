@@ -1,6 +1,7 @@
 //! The method `LeaseKeepAlive`. Renewals are read and recorded even while their responses must wait,
 //! so that a client whose connection is busy keeps its leases.
 
+use super::renewal_intake::RenewalIntake;
 use super::writes::unexpected;
 use crate::base::limits::{LEASE_REQUESTS_MAX, RECORDING_BYTES, RENEWALS_GRANTED};
 use crate::net::connections::budget::ConnectionBudget;
@@ -44,8 +45,11 @@ impl Shared {
         self.check_primary()?;
         let (recorded, unanswered) = unbounded_channel();
         let budget = Arc::clone(&responses.budget);
-        let recording = self.record_renewals(&credentials, &budget, requests, recorded);
-        try_join(recording, self.answer_renewals(unanswered, responses)).await.map(drop)
+        let mut intake = RenewalIntake::new(&self.lifecycle);
+        let recording =
+            self.record_renewals(&credentials, &budget, (requests, &mut intake), recorded);
+        try_join(recording, self.answer_renewals(unanswered, responses)).await?;
+        intake.end()
     }
 
     /// Renews the leases of all requests. Those that came together are renewed together.
@@ -53,12 +57,12 @@ impl Shared {
         &self,
         credentials: &ClientCredentials,
         budget: &Arc<ConnectionBudget>,
-        mut requests: Requests,
+        (mut requests, intake): (Requests, &mut RenewalIntake),
         recorded: UnboundedSender<Renewals>,
     ) -> Result<(), Status> {
         let (mut has_more, mut checks) = (true, LeaseChecks::default());
         let spare_place = Arc::new(Semaphore::new(1));
-        while has_more && let Some(first) = requests.next().await? {
+        while has_more && let Some(first) = intake.next(&mut requests).await? {
             // Beyond its client's share, a stream renews a few leases at a time, as they are answered.
             let fits = budget.until_fits(Resource::Events, LEASE_REQUESTS_MAX * RECORDING_BYTES);
             let spare = Box::pin(async {

@@ -48,7 +48,8 @@ pub(super) const RPCS: &[Rpc] = &[
             let share = (Arc::clone(&responses.budget), Priority::Reserved);
             let keep_alive =
                 Arc::clone(&service).keep_alive(credentials, requests, responses.lasting());
-            Box::pin(service.serve_lasting(share, Needs::of(caller), keep_alive))
+            let needs = Needs { drains: true, ..Needs::of(caller) };
+            Box::pin(service.serve_lasting(share, needs, keep_alive))
         },
     )
     .reserved(),

@@ -4,12 +4,13 @@
 use crate::base::limits::LAG_SAMPLE_TIME;
 use crate::node::peers::calls::progress_of;
 use crate::node::shared::Shared;
+use crate::node::threads::pending_requests;
 use proto::members::{
     Lag, MemberState, MemberStatus, ProgressRequest, ProgressResponse, StatusRequest,
     StatusResponse,
 };
 use raft::{Index, NodeId};
-use replica::{Member, Members, ReadState};
+use replica::{Input, Member, Members, ReadState};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -65,13 +66,13 @@ impl Shared {
             lag,
         };
         let present = known.present().zip(lags).map(|(member, lag)| status(member.id, lag));
-        let gone =
-            known.removed.iter().filter(|id| known.is_gone(**id)).map(|id| status(*id, None));
+        let gone = self.membership.gone_in_order(&known).into_iter().map(|id| status(id, None));
         let leader = state.status.leader.map_or(0, |leader| leader.0);
         StatusResponse { members: present.chain(gone).collect(), leader }
     }
 
     fn own_progress(&self) -> ProgressResponse {
+        pending_requests::send(Input::ProbeDisk);
         let status = self.published.load().status;
         ProgressResponse {
             member_id: status.id.0,

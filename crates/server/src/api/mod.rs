@@ -35,6 +35,7 @@ mod piecewise;
 mod range_pages;
 mod reads;
 mod relay;
+mod renewal_intake;
 mod reservation;
 mod router;
 mod row;

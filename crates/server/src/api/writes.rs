@@ -154,7 +154,7 @@ impl Shared {
     async fn time_out_without_leader(&self) {
         loop {
             tokio::time::sleep(self.config.request_timeout()).await;
-            if !self.published.load().has_quorum {
+            if !self.published.load().may_reach_quorum() {
                 return;
             }
         }

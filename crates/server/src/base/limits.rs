@@ -19,6 +19,8 @@ pub const BACKUP_SEGMENT_BYTES: usize = 8 << 20;
 pub const BACKUP_MEMORY_LIMIT_MIN: u64 = 128 << 20;
 /// The seconds whose small segments are merged into one object: 2,016 of them in a week.
 pub const BACKUP_MERGED_SECONDS: u64 = 300;
+/// The time after which a verified object is read again, unless `--backup-verify-interval` is given.
+pub const BACKUP_REREAD_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// The pause before the backup thread repeats a read that no quorum has confirmed.
 pub const BACKUP_POLL: Duration = Duration::from_millis(50);
 /// The time after which a mount counts as hanging.
@@ -152,6 +154,8 @@ pub const JOIN_WARNING_INTERVAL: Duration = Duration::from_secs(5);
 /// Time in which calls in flight may finish when the member stops. Those that wait for a working
 /// cluster get the request timeout in addition.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for which a member that stops still reads the renewals of a stream, and waits for the first one.
+pub const RENEWAL_GRACE: Duration = Duration::from_millis(500);
 
 // Log lines.
 
@@ -430,8 +434,6 @@ pub const RESERVATION_TIME: Duration = Duration::from_secs(60);
 pub const VERIFY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// For this time after a promotion, a relay asks a watcher with an invalid token to log in again.
 pub const FOREIGN_TOKEN_TIME: Duration = Duration::from_secs(60);
-/// A disk without writes is probed at this interval, so that a stall shows in an idle cluster too.
-pub const DISK_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 // Reads.
 

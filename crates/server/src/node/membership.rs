@@ -4,6 +4,7 @@ use crate::base::limits::{ACTIVITY_CALLS_MAX, PARTS_AGE_MAX};
 use futures_util::future::BoxFuture;
 use proto::members::StatusResponse;
 use proto::status::MemberPart;
+use raft::NodeId;
 use replica::Members;
 use std::sync::Arc;
 use std::time::Instant;
@@ -15,6 +16,8 @@ type Parts = Arc<Vec<MemberPart>>;
 /// This member's view of the others. The locks are held across awaits, by one call at a time.
 pub struct Membership {
     known: watch::Sender<Members>,
+    /// The members that were removed since the start, oldest first.
+    removals: watch::Sender<Vec<NodeId>>,
     change: Mutex<()>,
     /// The last status of all members, and when they were asked.
     status: Mutex<Option<(Instant, StatusResponse)>>,
@@ -28,6 +31,7 @@ impl Membership {
     pub fn new(known: Members) -> Membership {
         Membership {
             known: watch::Sender::new(known),
+            removals: watch::Sender::default(),
             change: Mutex::default(),
             status: Mutex::default(),
             parts: Arc::default(),
@@ -37,7 +41,18 @@ impl Membership {
 
     /// Publishes a newer list of members.
     pub fn publish(&self, known: Members) {
-        self.known.send_replace(known);
+        let removed = Arc::clone(&known.removed);
+        let before = self.known.send_replace(known);
+        self.removals.send_modify(|all| all.extend(removed.difference(&before.removed)));
+    }
+
+    /// Returns the members of a list that are gone. Those removed since the start come last, in order.
+    pub fn gone_in_order(&self, known: &Members) -> Vec<NodeId> {
+        let mut gone =
+            Vec::from_iter(known.removed.iter().copied().filter(|id| known.is_gone(*id)));
+        let removals = self.removals.borrow();
+        gone.sort_by_cached_key(|id| removals.iter().position(|it| it == id));
+        gone
     }
 
     /// Returns the newest list of members, and each later one.

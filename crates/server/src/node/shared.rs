@@ -26,6 +26,7 @@ use proto::etcdserverpb::ResponseHeader;
 use replica::{Input, LeaderContact, Proposal, ReadState, Reply, RequestKind};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::Instant;
 use std::time::SystemTime;
 use store::Revision;
 use tokio::sync::{Notify, watch};
@@ -88,17 +89,20 @@ pub struct Needs {
     pub history: bool,
     /// A cluster that is not fenced.
     pub service: bool,
+    /// Whether the call ends by itself when the member stops, once it has answered its requests.
+    pub drains: bool,
 }
 
 impl Needs {
     /// The needs of a call that does not depend on keys.
-    pub const NOTHING: Needs = Needs { leader: false, history: false, service: false };
+    pub const NOTHING: Needs =
+        Needs { leader: false, history: false, service: false, drains: false };
     /// The needs of a call that waits for keys, whether there is a leader or not.
-    pub const KEYS: Needs = Needs { leader: false, history: true, service: true };
+    pub const KEYS: Needs = Needs { history: true, service: true, ..Needs::NOTHING };
 
     /// Returns the needs of a stream about keys or leases.
     pub fn of(caller: &Caller) -> Needs {
-        Needs { leader: caller.requires_leader(), history: true, service: !caller.is_follower() }
+        Needs { leader: caller.requires_leader(), service: !caller.is_follower(), ..Needs::KEYS }
     }
 }
 
@@ -166,8 +170,10 @@ impl Shared {
             Ok(now) = continuity.wait_for(|it| failure(it).is_some()), if needs.history => {
                 failure(&now).unwrap_or_else(status::copying)
             }
-            _ = stopped.wait_for(|stopped| *stopped) => status::stopped(),
+            _ = stopped.wait_for(|stopped| *stopped), if !needs.drains => status::stopped(),
             _ = contact.wait_for(is_leaderless), if needs.leader => status::no_leader(),
+            // All the branches above may be disabled.
+            never = std::future::pending() => never,
         }
     }
 
@@ -182,10 +188,37 @@ impl Shared {
     }
 
     /// Waits until this member can tell that no quorum would confirm a read, or `gives_up` holds.
-    pub async fn quorum_lost(&self, gives_up: fn(&ReadState) -> bool) {
-        let waits = |state: &ReadState| state.may_reach_quorum() && !gives_up(state);
+    pub async fn quorum_lost(&self, mut gives_up: impl FnMut(&ReadState) -> bool) {
+        let mut waits = |state: &ReadState| state.may_reach_quorum() && !gives_up(state);
         while waits(&self.published.load()) {
             tokio::time::sleep(self.config.heartbeat).await;
+        }
+    }
+
+    /// Waits until a call that also works without a leader should stop waiting for one. That takes an
+    /// election timeout while a quorum may be there, because a suspected leader may well be alive.
+    pub async fn leader_missed(&self) {
+        let mut had_quorum_at = Instant::now();
+        let gives_up = move |state: &ReadState| {
+            if state.has_quorum {
+                had_quorum_at = Instant::now();
+            }
+            had_quorum_at.elapsed() > self.config.election
+        };
+        self.quorum_lost(gives_up).await;
+    }
+
+    /// Waits for a read barrier, unless the [leader is missed](Shared::leader_missed).
+    ///
+    /// # Errors
+    /// When this member has a leader, which does not confirm it in time.
+    pub async fn read_barrier_if_led(&self) -> Result<(), Status> {
+        tokio::select! {
+            biased;
+            () = self.leader_missed() => Ok(()),
+            confirmed = self.read_barrier() => {
+                if self.published.load().has_quorum { confirmed } else { Ok(()) }
+            }
         }
     }
 

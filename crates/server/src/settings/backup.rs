@@ -2,7 +2,7 @@
 
 use crate::base::limits::{
     BACKUP_FINISH_TIMEOUT, BACKUP_INTERVALS, BACKUP_MEMORY_LIMIT_MIN, BACKUP_MERGED_SECONDS,
-    BACKUP_SEGMENT_BYTES, CHECKPOINT_BYTES,
+    BACKUP_REREAD_INTERVAL, BACKUP_SEGMENT_BYTES, CHECKPOINT_BYTES,
 };
 use crate::settings::error::ConfigError;
 use crate::settings::flags::Flags;
@@ -91,6 +91,10 @@ fn schedule(given: &Flags) -> Result<Schedule, ConfigError> {
         bases_min: bases_min
             .ok_or_else(|| invalid(given, "backup-keep", "expected a number of at least 1"))?,
         verify_interval,
+        reread_interval: match given.given("backup-verify-interval") {
+            Some(_) => verify_interval,
+            None => BACKUP_REREAD_INTERVAL,
+        },
         merged_seconds: BACKUP_MERGED_SECONDS,
         finish_timeout: BACKUP_FINISH_TIMEOUT,
         base_bytes_min: CHECKPOINT_BYTES as u64,

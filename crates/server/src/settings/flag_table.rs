@@ -227,7 +227,8 @@ pub static FLAGS: &[Flag] = &[
     served(
         "backup-verify-interval",
         "1h",
-        "time after which the leader reads the archive's newest state back again",
+        "time after which the leader reads the archive's newest state back again; unless given, an object \
+         that it has verified is read again only after a day",
     )
     .of(ValueType::Duration).own(),
     served("follow", "", "client URLs of an etcd or Raft-KV that this new cluster copies and keeps following").own(),

@@ -8,10 +8,11 @@ use rustix::fs::OFlags;
 use serde_json::Value;
 use splitmix64::sized;
 
-use crate::support::cluster::{Cluster, Kind, Member};
+use crate::support::cluster::{Cluster, Kind, Member, connect};
 use crate::support::command::{Run as _, assert_prints, raft_kv};
 use crate::support::files::freeze;
 use crate::support::http1::Http;
+use crate::support::kv::get_request;
 use crate::support::members::{run, succeeds, votes, with_key};
 use crate::support::reports::sum;
 use crate::support::running::Running;
@@ -165,5 +166,32 @@ fn leadership_returns_to_the_highest_priority_without_a_failed_write() {
         until("m3 leads again", async || cluster.leader().await == 2).await;
         writers.progress().await;
         writers.assert_no_errors();
+    });
+}
+
+#[test]
+fn member_that_only_suspects_its_leader_skips_no_barrier_and_counts_no_change() {
+    run_alone(async {
+        let cluster = led_by_first().await;
+        for words in ["user add root:secret", "auth enable"] {
+            succeeds(&cluster, words);
+        }
+        let [leader, second, third] = &cluster.members[..] else { unreachable!() };
+        let (connection, changes) = (connect(third), "etcd_server_leader_changes_seen_total");
+        let term = async || {
+            let token = connection.login("root", "secret").await.unwrap();
+            let read = connection.with_token(&token).range(get_request("key")).await;
+            read.unwrap().header.unwrap().raft_term
+        };
+        let (began, first_term) = (std::time::Instant::now(), term().await);
+        let (counted, logged) = (sum(third, &[changes]), third.log().len());
+        [leader, second].into_iter().for_each(Member::pause);
+        third.says("lost the leader", logged).await;
+        // Without a quorum a known password works, but only after an election timeout.
+        connection.login("root", "secret").await.unwrap();
+        assert!(began.elapsed().as_millis() >= 950, "{:?}", began.elapsed());
+        [leader, second].into_iter().for_each(Member::resume);
+        third.says("following a leader", logged).await;
+        assert!(sum(third, &[changes]) - counted <= (term().await - first_term) as f64);
     });
 }

@@ -17,6 +17,7 @@ pub(crate) mod manifest;
 pub(crate) mod names;
 pub(crate) mod pieces;
 pub(crate) mod reading;
+mod rewriting;
 pub(crate) mod salvage;
 #[cfg(test)]
 mod salvage_tests;

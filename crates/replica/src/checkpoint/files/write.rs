@@ -6,6 +6,7 @@ use crate::checkpoint::files::compression::{compressor_for, plain_len};
 use crate::checkpoint::files::file_check::{check_data_file, content_id};
 use crate::checkpoint::files::names::data_name;
 use crate::checkpoint::files::reading::check_file;
+use crate::checkpoint::files::rewriting::{FileUse, is_fragmented, merged_files, sparse_files};
 use crate::checkpoint::files::value_files::read_blocks;
 use crate::checkpoint::files::{CheckpointFiles, damaged, manifest};
 use crate::checkpoint::work::{CheckpointEvent, Pace, Written};
@@ -19,14 +20,12 @@ use wal::{CheckedWriter, Disk, DrawingFile, is_damage};
 use wire::checkpoint::{DataFile, Manifest};
 
 /// The rest of a sparse file gets a file of its own, unless it is less than this part of a full one.
-const SMALL_FILE_PART: u64 = 32;
+const REST_PART_MIN: u64 = 32;
 
 /// A checkpoint with separate values rewrites sparse files for about this many full ones, because new
 /// values stay in memory until it is complete.
 const REWRITTEN_FILES_MAX: u64 = 16;
 
-/// A checkpoint that frees space rewrites a file of which at least this part is no longer needed.
-const WORTHWHILE_PART: u64 = 16;
 /// A repair verifies the values in this many of the newest files, because it removes their other
 /// copies: the older checkpoint and the log.
 const VERIFIED_FILES: usize = 48;
@@ -93,7 +92,8 @@ impl<D: Disk> CheckpointFiles<D> {
         let digest = store.digest_of(blocks.iter().map(|(_, block)| *block));
         let mut new = NewFiles::of(&store, self.compression_at(cluster.feature_level));
         blocks.iter().for_each(|(_, block)| new.moves.add_if_emptied(block, self.cache()));
-        let can_free_more = self.place(&mut blocks, &mut new, occasion, pace)?;
+        let can_free_more =
+            self.place(&mut blocks, &mut new, occasion, cluster.feature_level, pace)?;
         let (kept, repairs) = (new.files.len(), purpose == Purpose::Repair);
         match self.write_placed(blocks, &mut new, purpose, pace)? {
             Some(Abort::MemoryChanged) => return Ok(memory_changed(at)),
@@ -243,13 +243,14 @@ impl<D: Disk> CheckpointFiles<D> {
     }
 
     /// Finds the places of the blocks that the last checkpoint has, and adds those of its files of
-    /// which enough is needed to the `new` one. Returns whether some sparse files are rewritten, and
-    /// others are not.
+    /// which enough is needed to the `new` one. Returns whether a further checkpoint
+    /// would free more: some sparse files are rewritten and others are not, or many are merged.
     fn place(
         &self,
         blocks: &mut [(Place, CheckpointBlock<'_>)],
         new: &mut NewFiles<'_>,
         (purpose, corrupt): Occasion<'_>,
+        level: FeatureLevel,
         pace: Pace<'_>,
     ) -> io::Result<bool> {
         let before = self.kept.last().map_or(&[][..], |manifest| &manifest.files);
@@ -261,16 +262,13 @@ impl<D: Disk> CheckpointFiles<D> {
             found.push(of_file);
             pace(0)?;
         }
-        let all: u64 = blocks.iter().map(|(_, block)| stored_len(block)).sum();
-        let added = all.saturating_sub(uses.iter().map(|file| file.needed).sum());
-        let mut bytes_max = self.usable_bytes(purpose).saturating_sub(added);
-        if before.iter().any(|file| file.blocks_len > 0) {
-            let longest = before.iter().map(plain_len).fold(self.file_bytes, u64::max);
-            bytes_max = bytes_max.min(longest.max(REWRITTEN_FILES_MAX * self.file_bytes));
-        }
+        let bytes_max = self.rewritable_bytes(blocks, &uses, purpose);
         let sparse = sparse_files(purpose, &uses, bytes_max);
-        let can_free_more =
-            !sparse.is_empty() && sparse.len() < sparse_files(purpose, &uses, u64::MAX).len();
+        let merges = level >= FeatureLevel::MERGED_FILES && purpose != Purpose::Repair;
+        let merged = merges.then(|| merged_files(&uses, &sparse, self.file_bytes, bytes_max));
+        let merged = merged.unwrap_or_default();
+        let can_free_more = merged.len() > 2 && self.is_fragmented()
+            || !sparse.is_empty() && sparse.len() < sparse_files(purpose, &uses, u64::MAX).len();
         for (nth, (file, found)) in before.iter().zip(found).enumerate() {
             let of_file = || found.iter().flatten().map(|at| &blocks[*at].1);
             let is_incompressible = sparse.contains(&nth)
@@ -278,6 +276,7 @@ impl<D: Disk> CheckpointFiles<D> {
                 && !uses[nth].has_worthwhile_part()
                 && compressor_for(&Vec::from_iter(of_file().copied()), new.compression).is_none();
             let is_kept = (is_incompressible || !sparse.contains(&nth))
+                && !merged.contains(&nth)
                 && (purpose != Purpose::Repair
                     || self.survives_repair(file, (corrupt, before.len() - nth), &mut buffer))
                 && self.is_read_by(of_file(), file, new);
@@ -288,7 +287,8 @@ impl<D: Disk> CheckpointFiles<D> {
                 kept.is_incompressible |= is_incompressible;
                 new.files.push(kept);
                 Place::Kept
-            } else if uses[nth].needed >= self.file_bytes / SMALL_FILE_PART {
+            } else if uses[nth].needed >= self.file_bytes / REST_PART_MIN && !merged.contains(&nth)
+            {
                 Place::Rewritten(nth)
             } else {
                 Place::Merged
@@ -300,6 +300,29 @@ impl<D: Disk> CheckpointFiles<D> {
             pace(0)?;
         }
         Ok(can_free_more)
+    }
+
+    /// Returns the bytes that a checkpoint may rewrite, beside its new blocks.
+    fn rewritable_bytes(
+        &self,
+        blocks: &[(Place, CheckpointBlock<'_>)],
+        uses: &[FileUse],
+        purpose: Purpose,
+    ) -> u64 {
+        let before = self.kept.last().map_or(&[][..], |manifest| &manifest.files);
+        let all: u64 = blocks.iter().map(|(_, block)| stored_len(block)).sum();
+        let added = all.saturating_sub(uses.iter().map(|file| file.needed).sum());
+        let bytes = self.usable_bytes(purpose).saturating_sub(added);
+        if before.iter().all(|file| file.blocks_len == 0) {
+            return bytes;
+        }
+        let longest = before.iter().map(plain_len).fold(self.file_bytes, u64::max);
+        bytes.min(longest.max(REWRITTEN_FILES_MAX * self.file_bytes))
+    }
+
+    /// Returns whether the newest checkpoint has so many small files that merging them is due.
+    pub(crate) fn is_fragmented(&self) -> bool {
+        self.kept.last().is_some_and(|newest| is_fragmented(&newest.files, self.file_bytes))
     }
 
     /// Returns whether a repair may keep a file. Reading all separate values would take minutes, so it
@@ -379,88 +402,4 @@ fn blocks_of<'a>(
 
 fn usable_part(free_bytes: u64) -> u64 {
     free_bytes - free_bytes / 8
-}
-
-/// The bytes of a data file, and how many of them are still needed. Both are uncompressed, so that
-/// members rewrite the same files however they compress.
-#[derive(Clone, Copy)]
-struct FileUse {
-    len: u64,
-    needed: u64,
-    /// Whether the file is from before compression, which is allowed now.
-    is_convertible: bool,
-}
-
-impl FileUse {
-    fn of(file: &DataFile, needed: u64, may_compress: bool) -> FileUse {
-        let is_old = file.blocks_len > 0 && file.compressed.is_none() && !file.is_incompressible;
-        FileUse { len: plain_len(file), needed, is_convertible: is_old && may_compress }
-    }
-
-    fn has_worthwhile_part(self) -> bool {
-        self.len.saturating_sub(self.needed) > self.len / WORTHWHILE_PART
-    }
-}
-
-/// Returns the files that are to be written anew: those of which less than a quarter is needed, and the sparsest of the others
-/// until half of all bytes are.
-///
-/// Where keys are overwritten at random the first rule suffices, and each byte is written 4/3 times; with a half in its place it
-/// would be twice. The second one bounds the room whatever is overwritten. To free space, every file with
-/// a [worthwhile part](WORTHWHILE_PART) is rewritten, and every convertible one.
-///
-/// The needed parts of these files have at most `bytes_max`, because the old files go only afterwards.
-fn sparse_files(purpose: Purpose, files: &[FileUse], mut bytes_max: u64) -> BTreeSet<usize> {
-    let dead_of = |file: &FileUse| file.len.saturating_sub(file.needed);
-    let needed: u64 = files.iter().map(|file| file.needed).sum();
-    let mut dead: u64 = files.iter().map(dead_of).sum();
-    let mut sparsest: Vec<_> = files.iter().enumerate().collect();
-    sparsest.sort_by_key(|(_, file)| 1024 * file.needed / file.len.max(1));
-    let mut sparse = BTreeSet::new();
-    for (nth, file) in sparsest {
-        let is_worthwhile =
-            purpose == Purpose::Reclaim && (file.is_convertible || file.has_worthwhile_part());
-        if (is_worthwhile || 4 * file.needed < file.len || dead > needed)
-            && file.needed <= bytes_max
-        {
-            bytes_max -= file.needed;
-            dead -= dead_of(file);
-            sparse.insert(nth);
-        }
-    }
-    sparse
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn files_take_at_most_twice_what_is_needed() {
-        let sparse = |needed: [u64; 4]| {
-            Vec::from_iter(sparse_files(
-                Purpose::Ordinary,
-                &needed.map(|needed| FileUse { len: 100, needed, is_convertible: false }),
-                u64::MAX,
-            ))
-        };
-        assert_eq!(sparse([100, 25, 24, 100]), [2]);
-        assert_eq!(sparse([50, 50, 50, 50]), [0_usize; 0]);
-        assert_eq!(sparse([45, 30, 40, 35]), [1, 3]);
-    }
-
-    #[test]
-    fn freeing_space_rewrites_every_file_with_a_worthwhile_dead_part() {
-        let files =
-            [60, 90, 97, 100].map(|needed| FileUse { len: 100, needed, is_convertible: false });
-        assert_eq!(sparse_files(Purpose::Reclaim, &files, u64::MAX), [0, 1].into());
-    }
-
-    #[test]
-    fn sparsest_files_are_rewritten_as_far_as_there_is_space() {
-        let files =
-            [20, 0, 10, 15].map(|needed| FileUse { len: 100, needed, is_convertible: false });
-        let sparse = |bytes_max| Vec::from_iter(sparse_files(Purpose::Ordinary, &files, bytes_max));
-        assert_eq!([0, 24, 25].map(sparse), [vec![1], vec![1, 2], vec![1, 2, 3]]);
-    }
 }

@@ -52,7 +52,7 @@ pub fn supplied_values(response: PieceResponse) -> PeerValues {
 pub fn voter_status(state: &ReadState) -> Option<VoterStatus> {
     let (own, last) = (state.status.id, state.status.last);
     let membership = &state.membership;
-    let (marks, mark_indexes) = lineage::encode(&state.logs.lineage);
+    let (marks, mark_indexes) = lineage::encode(&state.logs.lineage.up_to(last.index));
     membership.is_voter(own).then(|| VoterStatus {
         last: Some(pb::Position { term: last.term.0, index: last.index.0 }),
         is_leader: state.status.leader == Some(own),

@@ -38,6 +38,7 @@ impl<D: Disk> Started<D> {
     fn complete(mut self) -> Result<Started<D>, StorageError> {
         self.restored.on_disk = BytesOnDisk {
             data_files: self.checkpoints.data_bytes(),
+            is_fragmented: self.checkpoints.is_fragmented(),
             log_after_checkpoint: self.storage.wal.bytes_from(self.restored.log.applied.next().0),
         };
         self.restored.cache = Arc::clone(self.checkpoints.cache());
@@ -73,6 +74,8 @@ impl Restored {
 pub(crate) struct BytesOnDisk {
     pub(crate) data_files: u64,
     pub(crate) log_after_checkpoint: u64,
+    /// Whether the data files are so many that a checkpoint should merge them.
+    pub(crate) is_fragmented: bool,
 }
 
 /// A log that is ready, and what was in it.

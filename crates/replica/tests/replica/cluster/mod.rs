@@ -63,6 +63,8 @@ pub struct Cluster {
     pub priorities: BTreeMap<NodeId, u32>,
     /// Members whose disk neither writes nor measures its space.
     pub frozen: Vec<NodeId>,
+    /// The members that have asked for a probe of their disk, in order.
+    pub probes: Vec<NodeId>,
     /// The members that found their state to differ from the others'.
     pub diverged: Vec<(NodeId, Divergence)>,
 }
@@ -109,6 +111,7 @@ impl Cluster {
             faulty: None,
             priorities: BTreeMap::new(),
             frozen: Vec::new(),
+            probes: Vec::new(),
             diverged: Vec::new(),
         };
         for number in 1..=size {
@@ -240,6 +243,7 @@ impl Cluster {
         let Some(life) = life else { return Vec::new() };
         let mut outbox = Outbox::default();
         life.round(inputs, &mut outbox);
+        self.probes.extend(outbox.probes_disk.then_some(member));
         if let Some(hung) = &mut self.hung {
             hung.append(&mut outbox.checkpoints);
         }

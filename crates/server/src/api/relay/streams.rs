@@ -4,6 +4,7 @@ use super::credentials::{Client, Relayed};
 use super::watches::Watches;
 use super::windows::Window;
 use super::{Target, host, pass_message};
+use crate::api::renewal_intake::RenewalIntake;
 use crate::api::row::Rule;
 use crate::api::watch_access::{denial_reason, refusal};
 use crate::base::limits::{
@@ -22,7 +23,7 @@ use prost::Message as _;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::texts;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tonic::Status;
@@ -40,6 +41,8 @@ struct Stream<'a> {
     creations: Semaphore,
 }
 
+const KEEP_ALIVE: &str = "LeaseKeepAlive";
+
 pub(super) fn relay(
     service: Arc<Shared>,
     caller: &Caller,
@@ -49,9 +52,11 @@ pub(super) fn relay(
     let (client, origin) = (Client::of(caller), responses.origin());
     let priority = origin.as_ref().map(|it| it.priority()).unwrap_or_default();
     let share = (Arc::clone(&responses.budget), priority);
-    let needs = Needs { leader: caller.requires_leader(), ..Needs::NOTHING };
+    let target = Target::of(&service, origin.as_deref());
+    let drains = target.as_ref().is_ok_and(|it| it.rpc.name == KEEP_ALIVE);
+    let needs = Needs { leader: caller.requires_leader(), drains, ..Needs::NOTHING };
     Box::pin(Arc::clone(&service).serve_lasting(share, needs, async move {
-        let target = Target::of(&service, origin.as_deref())?;
+        let target = target?;
         let budget = Arc::clone(&responses.budget);
         let window = Window::reserve(&service, target, (&budget, priority)).await?;
         let host = FollowHost { window: window.bytes, ..host(&service, true) };
@@ -97,9 +102,12 @@ impl Stream<'_> {
             .source
             .start(&self.target.path(), &credentials.sent, self.client.headers())
             .await?;
-        let (refusals, refused) = channel(1);
+        let ((refusals, refused), end) = (channel(1), OnceLock::new());
         let sending = async {
-            self.send_requests(requests, &mut upstream, &credentials, refusals).await?;
+            let mut intake = RenewalIntake::new(&service.lifecycle);
+            self.send_requests((requests, &mut intake), &mut upstream, &credentials, refusals)
+                .await?;
+            let _ = end.set(intake.end());
             // A watch that the client has finished stays open for the requests of a promotion.
             if name != "Watch" {
                 upstream.finish();
@@ -110,7 +118,8 @@ impl Stream<'_> {
             let received = async { received.await.map_err(|it| credentials.explained(it)) };
             self.pass_responses(received, &credentials, &mut responses, refused)
                 .await
-                .map_err(|it| credentials.explained(it))
+                .map_err(|it| credentials.explained(it))?;
+            end.get().cloned().unwrap_or(Ok(()))
         };
         let mut receiving = std::pin::pin!(receiving);
         tokio::select! {
@@ -155,7 +164,7 @@ impl Stream<'_> {
     /// Sends the client's requests until it has finished.
     async fn send_requests(
         &self,
-        mut requests: Requests,
+        (mut requests, intake): (Requests, &mut RenewalIntake),
         upstream: &mut SourceRequests,
         first: &Relayed,
         refusals: Sender<pb::WatchResponse>,
@@ -165,7 +174,11 @@ impl Stream<'_> {
             upstream.send(&first.authorized(service, name, requests.only().await?).await?).await;
             return Ok(());
         }
-        while let Some(request) = requests.next().await? {
+        while let Some(request) = if name == KEEP_ALIVE {
+            intake.next(&mut requests).await?
+        } else {
+            requests.next().await?
+        } {
             // A member that is cut off would renew leases at the fenced source after a promotion.
             follow::relay(&host(service, true), false, || async { Ok(()) })
                 .await?

@@ -1,7 +1,7 @@
 //! The disk's threads: one writes the log, and one reads entries back from it, so that a slow read delays
 //! only the peer that needs it, and no commit.
 
-use crate::base::limits::{DISK_PROBE_INTERVAL, SPACE_INTERVAL};
+use crate::base::limits::SPACE_INTERVAL;
 use crate::base::metrics::Metrics;
 use crate::node::exit::{Exit, Halt};
 use crate::node::threads::inbox::NodeInbox;
@@ -20,6 +20,8 @@ pub enum Work {
     Persist(Persist),
     /// Gives up entries that a checkpoint holds.
     Release(Release),
+    /// Completes a write that changes no data, and reports how long that took.
+    Probe,
     /// Reads entries back.
     Fetch(Fetch),
     /// Reads a chunk of a checkpoint for a peer.
@@ -38,6 +40,7 @@ pub struct DiskHandle {
 enum Write {
     Persist(Persist),
     Release(Release),
+    Probe,
     Stop,
 }
 
@@ -53,6 +56,7 @@ impl DiskHandle {
         match work {
             Work::Persist(persist) => drop(self.writes.send(Write::Persist(persist))),
             Work::Release(release) => drop(self.writes.send(Write::Release(release))),
+            Work::Probe => drop(self.writes.send(Write::Probe)),
             Work::Fetch(fetch) => drop(self.reads.send(Read::Fetch(fetch))),
             Work::ReadChunk(peer, chunk) => drop(self.reads.send(Read::Chunk(peer, chunk))),
             Work::Stop => {
@@ -98,7 +102,6 @@ fn write<D: Disk>(
     metrics: &Metrics,
 ) -> io::Result<()> {
     let (mut stop, mut measure_at) = (false, Instant::now());
-    let mut probe_at = Instant::now() + DISK_PROBE_INTERVAL;
     let mut is_in_place = true;
     loop {
         if writer.has_changed_space() || Instant::now() >= measure_at {
@@ -113,12 +116,7 @@ fn write<D: Disk>(
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
             first => first.ok(),
         };
-        if first.is_some() {
-            probe_at = Instant::now() + DISK_PROBE_INTERVAL;
-        } else if is_in_place && Instant::now() >= probe_at {
-            probe(&writer, inbox)?;
-            probe_at = Instant::now() + DISK_PROBE_INTERVAL;
-        }
+        let mut probes = false;
         for write in first.into_iter().chain(queue.try_iter()) {
             match write {
                 Write::Persist(persist) => {
@@ -127,6 +125,7 @@ fn write<D: Disk>(
                     writer.push(persist);
                 }
                 Write::Release(release) => writer.release(release),
+                Write::Probe => probes = true,
                 Write::Stop => stop = true,
             }
         }
@@ -147,6 +146,9 @@ fn write<D: Disk>(
         }
         if stop {
             return Ok(());
+        }
+        if probes && is_in_place {
+            probe(&writer, inbox)?;
         }
     }
 }

@@ -64,7 +64,7 @@ pub async fn run(
     let mut event_loop = EventLoop::new(replica, tick, ports.now());
     let mut timer = std::pin::pin!(tokio::time::sleep_until(started + event_loop.wake_at()));
     let (mut messages, mut events, mut permits) = (Vec::new(), Vec::new(), Vec::new());
-    let mut leader = None;
+    let mut leader = NotedLeader::default();
     while !ports.is_halted() {
         if !event_loop.has_work() {
             let wake_at = started + ports.watchdog.wake_at(event_loop.wake_at());
@@ -266,6 +266,10 @@ impl Ports for NodePorts {
         self.disk.send(Work::Release(release));
     }
 
+    fn probe_disk(&mut self) {
+        self.disk.send(Work::Probe);
+    }
+
     fn compacted(&mut self, compaction: Compaction) {
         // Hashing the compactions of a replayed log would slow the start.
         if self.has_caught_up {
@@ -346,20 +350,25 @@ impl Ports for NodePorts {
     }
 }
 
-/// Logs a change of leader.
-fn note_leader(
-    replica: &Replica,
-    ports: &NodePorts,
-    known: &mut Option<(Option<NodeId>, raft::Term)>,
-) {
+/// The leader that was last logged and counted.
+#[derive(Default)]
+struct NotedLeader {
+    logged: Option<(Option<NodeId>, raft::Term)>,
+    /// A member that has lost its leader for a moment finds it again in the same term.
+    counted_term: Option<raft::Term>,
+}
+
+/// Logs and counts a change of leader.
+fn note_leader(replica: &Replica, ports: &NodePorts, noted: &mut NotedLeader) {
     let status = replica.status();
     let now = Some((status.leader, status.term));
-    if *known == now {
+    if noted.logged == now {
         return;
     }
-    let before = known.and_then(|(leader, _)| leader);
-    *known = now;
-    ports.service.setup.metrics.node.leader_changes.inc_by(status.leader.is_some().into());
+    let before = std::mem::replace(&mut noted.logged, now).and_then(|(leader, _)| leader);
+    if status.leader.is_some() && noted.counted_term.replace(status.term) != Some(status.term) {
+        ports.service.setup.metrics.node.leader_changes.inc();
+    }
     let term = status.term.0;
     match status.leader {
         Some(leader) if leader == status.id => info!(term, "this member became the leader"),

@@ -213,6 +213,14 @@ pub async fn submit_and_wait(request: impl FnOnce(RequestId) -> Input) -> Reply 
     PendingReply { id, answered: false }.await
 }
 
+/// Sends an input that gets no reply.
+///
+/// # Panics
+/// On a thread without [`install`].
+pub fn send(input: Input) {
+    with(|pending| pending.send(input));
+}
+
 /// Returns whether a request of this thread waits for the node.
 pub fn is_waiting() -> bool {
     with(|pending| pending.free.len() < pending.slots.len())

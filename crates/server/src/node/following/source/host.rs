@@ -137,7 +137,7 @@ impl follow::Host for FollowHost<'_> {
                 .standbys
                 .silence(&state.cluster.following.standbys),
             of_rivals: link.of_rivals().values().flatten().cloned().collect(),
-            has_quorum: state.has_quorum,
+            has_quorum: state.may_reach_quorum(),
             leader_lacks_source: state.status.leader.is_some_and(lacks_source),
             peer_with_source: peer.and_then(|id| name(*id)),
         }
