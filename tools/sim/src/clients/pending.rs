@@ -4,7 +4,7 @@ use crate::clients::leasing::LeaseRequest;
 use crate::scenario::Micros;
 use raft::{Index, NodeId};
 use replica::{Reply, RequestId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use store::LeaseId;
 
@@ -15,6 +15,10 @@ pub struct Requests {
     pub pending: BTreeMap<RequestId, PendingRequest>,
     /// Committed indexes at the time when reads that wait to be confirmed were asked, by operation.
     pub read_floors: BTreeMap<usize, Index>,
+    /// The highest revision of a write that each member has acknowledged, in any of its processes.
+    pub acknowledged: BTreeMap<NodeId, store::Revision>,
+    /// The members that have restarted and not published their attributes yet. A server refuses reads then.
+    pub starting: BTreeSet<NodeId>,
     /// Requests so far.
     pub count: u64,
     /// The member that last went on from another one's checkpoint, and when. One that comes too late is not used.

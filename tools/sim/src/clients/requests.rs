@@ -126,6 +126,13 @@ impl Cluster {
         self.marks
             .sometimes(Mark::AnsweredAfterSlices, matches!(reply, Reply::AppliedLazily { .. }));
         let (reply, is_read) = self.with_values(id, reply);
+        if let Reply::Applied { revision, .. } = reply {
+            let highest = self.requests.acknowledged.entry(id).or_default();
+            *highest = revision.max(*highest);
+        }
+        if matches!(reply, Reply::Applied { .. } | Reply::Recorded) {
+            self.requests.starting.remove(&id);
+        }
         let asked = self.requests.pending.remove(&request);
         let Some(asked) = asked else {
             panic!("n{id} answers {request:?} twice, or what nobody asked: {reply:?}");
@@ -258,6 +265,7 @@ impl Cluster {
         }
         let (request, view) =
             (self.clients.operation(operation).request.clone(), process.published.view.clone());
+        self.check_own_writes(id, view.revision());
         let Some(answer) = self.read_values(id, || serve(&view, &request)) else {
             return self.tell(operation, ClientOutcome::Unknown);
         };
@@ -265,6 +273,15 @@ impl Cluster {
             self.oracle.check_local_range(range, &answer, &view);
         }
         self.tell(operation, ClientOutcome::Answered(answer));
+    }
+
+    /// Checks that a read, even a serializable one, includes the writes that its member has acknowledged.
+    fn check_own_writes(&self, id: NodeId, shown: store::Revision) {
+        let own = self.requests.acknowledged.get(&id).copied().unwrap_or_default();
+        assert!(
+            own <= shown || self.requests.starting.contains(&id),
+            "n{id} serves a read at revision {shown}, although it has acknowledged {own}"
+        );
     }
 
     /// Sends an outcome to its client, which hears of it after a delay.
@@ -336,6 +353,7 @@ impl Cluster {
 
     /// Tells the clients of a member that ended that their requests have unknown outcomes.
     pub(crate) fn forget_requests(&mut self, id: NodeId) {
+        self.requests.starting.insert(id);
         let gone: Vec<PendingRequest> =
             self.requests.pending.values().copied().filter(|asked| asked.member == id).collect();
         self.requests.pending.retain(|_, asked| asked.member != id);
