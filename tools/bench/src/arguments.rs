@@ -54,7 +54,8 @@ Names for --only:
   costs      cost-users, cost-quotas, cost-lists, cost-gateway, cost-backup, cost-snapshot; they
              run only when they are named
   cloud      cloud-zones-3, cloud-zones-5 (both need root), cloud-regions-3, cloud-regions-5,
-             cloud-silent-leader; they run only when they are named
+             cloud-silent-leader, cloud-distant-leader; they run only when they are named
+  idling     idle, stalled-disk (both need root), idle-standby; they run only when they are named
   following  follow-etcd, follow-large, follow-standby; they run only when they are named
   others     limits, keys, values, failover, overwrites, restart; restart-1m, restart-10m,
              large-store, pods and pods-alone, which run only when they are named

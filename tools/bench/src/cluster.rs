@@ -99,7 +99,8 @@ pub struct Cluster {
     pub wait_limit: Duration,
     lets_members_exit: bool,
     members: Vec<MemberProcess>,
-    _proxies: Vec<DelayProxy>,
+    /// One for each member's peer port, if the links have a delay.
+    proxies: Vec<DelayProxy>,
     /// Mounted in `folder`, so they must be dropped first.
     disks: Vec<DelayedDisk>,
     folder: tempfile::TempDir,
@@ -180,6 +181,18 @@ impl Cluster {
     /// Returns the last entry that a member has applied, if it answers.
     pub fn applied(&self, member: usize) -> Option<u64> {
         status(&self.endpoint(member), &self.options).map(|status| status.applied)
+    }
+
+    /// Returns the term of the leader.
+    pub fn term(&mut self) -> Result<u64> {
+        let leader = self.leader()?;
+        let status = status(&self.endpoint(leader), &self.options);
+        status.map(|it| it.term).ok_or_else(|| Error("the leader does not respond".to_owned()))
+    }
+
+    /// Returns the bytes that have passed between the members, if their links have a delay.
+    pub fn peer_bytes(&self) -> u64 {
+        self.proxies.iter().map(DelayProxy::bytes).sum()
     }
 
     /// Waits until every member that runs answers a linearizable read.

@@ -6,7 +6,7 @@
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::num::NonZeroU64;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -19,6 +19,7 @@ const READ_BYTES: usize = 256 << 10;
 pub struct DelayProxy {
     pub address: SocketAddr,
     is_dropped: Arc<AtomicBool>,
+    bytes: Arc<AtomicU64>,
 }
 
 impl DelayProxy {
@@ -28,15 +29,22 @@ impl DelayProxy {
         let address = listener.local_addr().context("the proxy")?;
         let is_dropped = Arc::new(AtomicBool::new(false));
         let (target, must_exit) = (target.to_owned(), Arc::clone(&is_dropped));
+        let bytes = Arc::new(AtomicU64::new(0));
+        let counter = Arc::clone(&bytes);
         thread::spawn(move || {
             while let Ok((client, _)) = listener.accept()
                 && !must_exit.load(Ordering::SeqCst)
             {
                 // If the target does not listen yet, the client sees its connection close.
-                let _ = connect(client, &target, delay);
+                let _ = connect(client, &target, delay, &counter);
             }
         });
-        Ok(DelayProxy { address, is_dropped })
+        Ok(DelayProxy { address, is_dropped, bytes })
+    }
+
+    /// Returns the bytes that it has forwarded in both directions, without the headers of TCP and IP.
+    pub fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
     }
 }
 
@@ -53,23 +61,30 @@ pub fn remove_timer_slack() {
     let _ = rustix::thread::set_current_timer_slack(Some(NonZeroU64::MIN));
 }
 
-fn connect(client: TcpStream, target: &str, delay: Duration) -> io::Result<()> {
+fn connect(
+    client: TcpStream,
+    target: &str,
+    delay: Duration,
+    bytes: &Arc<AtomicU64>,
+) -> io::Result<()> {
     let (client, server) = (Arc::new(client), Arc::new(TcpStream::connect(target)?));
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
-    forward(Arc::clone(&client), Arc::clone(&server), delay);
-    forward(server, client, delay);
+    forward(Arc::clone(&client), Arc::clone(&server), delay, Arc::clone(bytes));
+    forward(server, client, delay, Arc::clone(bytes));
     Ok(())
 }
 
 /// Keeps reading while earlier bytes wait, so that the delay does not limit the throughput.
-fn forward(from: Arc<TcpStream>, to: Arc<TcpStream>, delay: Duration) {
+fn forward(from: Arc<TcpStream>, to: Arc<TcpStream>, delay: Duration, bytes: Arc<AtomicU64>) {
     let (sender, queue) = mpsc::channel();
     thread::spawn(move || {
         let mut buffer = vec![0; READ_BYTES];
         while let Ok(len @ 1..) = (&*from).read(&mut buffer)
             && sender.send((Instant::now() + delay, buffer[..len].to_vec())).is_ok()
-        {}
+        {
+            bytes.fetch_add(len as u64, Ordering::Relaxed);
+        }
     });
     thread::spawn(move || {
         remove_timer_slack();
@@ -97,5 +112,6 @@ mod tests {
         drop(server);
         assert_eq!(io::read_to_string(client).unwrap(), "ping");
         assert!(start.elapsed() >= 2 * delay);
+        assert_eq!(proxy.bytes(), 8);
     }
 }

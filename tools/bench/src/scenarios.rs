@@ -4,6 +4,7 @@ mod cloud;
 mod costs;
 mod failover;
 mod following;
+mod idle;
 mod kubernetes;
 mod large_store;
 mod leases;
@@ -13,6 +14,7 @@ mod one_client;
 mod overwrites;
 mod restart;
 mod scaling;
+mod stalled_disk;
 mod steady_rate;
 mod watches;
 
@@ -117,6 +119,9 @@ pub fn all(settings: &Settings) -> Vec<Scenario> {
         cloud("cloud-regions-5", &[Cloud], 5, cloud::REGIONS),
         row("cloud-silent-leader", &[Cloud], format!("Paused leader, {failover_rounds} pauses"))
             .run(move |site| failover::measure(site, failover_rounds, Failure::Paused)),
+        row("cloud-distant-leader", &[Cloud], failover::distant_title(&sizes))
+            .delays(cloud::REGIONS)
+            .run(failover::distant),
         row("cost-users", &[Costs], format!("Mutual TLS with one or {tenants} users"))
             .run(|site| users::measure(site)),
         // etcd has no quotas of prefixes, no fair shares and no continuous backup.
@@ -161,6 +166,15 @@ pub fn all(settings: &Settings) -> Vec<Scenario> {
             .following(System::RaftKv)
             .members(1)
             .run(following::standby),
+        row("idle", &[Manual], "An idle member")
+            .delays(idle::OWN_DISKS)
+            .run(|site| idle::members(site)),
+        row("idle-standby", &[Manual], idle::STANDBY_TITLE)
+            .following(System::RaftKv)
+            .run(|site| idle::standby(site)),
+        row("stalled-disk", &[Manual], stalled_disk::TITLE)
+            .delays(stalled_disk::DELAYS)
+            .run(stalled_disk::measure),
     ];
     values.chain(others).chain(keys).collect()
 }

@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn cloud_scenarios_are_measured_only_if_they_are_named() {
         let clouds = |only| count(only, "cloud-");
-        assert_eq!([clouds(&[]), clouds(&["cloud-zones-5"]), clouds(&["cloud"])], [0, 1, 5]);
+        assert_eq!([clouds(&[]), clouds(&["cloud-zones-5"]), clouds(&["cloud"])], [0, 1, 6]);
     }
 
     #[test]

@@ -118,6 +118,8 @@ pub const QUICK: Settings = Settings {
         copied_keys: 1 << 18,
         copy_memory_bytes: 256 << 20,
         follow_window: Duration::from_secs(40),
+        distant_pauses: 20,
+        idle_window: Duration::from_secs(100),
         window: Duration::from_secs(4),
     },
     retry_time: Duration::ZERO,
@@ -153,6 +155,7 @@ pub const FULL: Settings = Settings {
         restored_keys: 1 << 20,
         large_store_keys: 5 << 18,
         pod_store_bytes: 5_000_000_000,
+        distant_pauses: 100,
         window: Duration::from_secs(10),
         ..QUICK.scenarios
     },
@@ -189,6 +192,8 @@ pub const SMOKE: Settings = Settings {
         copied_keys: 1 << 15,
         copy_memory_bytes: 64 << 20,
         follow_window: Duration::from_secs(2),
+        distant_pauses: 1,
+        idle_window: Duration::from_secs(2),
         window: Duration::from_millis(500),
     },
     ..QUICK
@@ -258,9 +263,12 @@ pub struct ScenarioSizes {
     /// Keys with values of 4 KiB in `follow-large`, and the memory limit of their follower.
     pub copied_keys: u64,
     pub copy_memory_bytes: u64,
-    /// Time for which a followed cluster is measured. A follower's slowest poll, the comparison of
-    /// all keys, repeats after 40 s with 10,000 keys.
+    /// Time for which a followed cluster is measured. It includes a follower's first comparison of all keys.
     pub follow_window: Duration,
+    /// Failures of the leader in `cloud-distant-leader`.
+    pub distant_pauses: usize,
+    /// Time for which an idle cluster is measured: a multiple of the interval of its disk probes.
+    pub idle_window: Duration,
     /// Time for which a load is measured, and puts before something happens.
     pub window: Duration,
 }

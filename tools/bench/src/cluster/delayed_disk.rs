@@ -19,14 +19,15 @@ pub struct DelayedDisk {
 }
 
 impl DelayedDisk {
-    /// Creates `folder`, and mounts an empty file system on it.
+    /// Creates `folder`, and mounts an empty file system on it. Without a delay, that has a journal.
     pub fn mount(testbed: &Testbed, folder: &Path, sync_time: Duration) -> Result<DelayedDisk> {
         let image = folder.with_extension("image").display().to_string();
         let folder = folder.display().to_string();
         let mut disk = DelayedDisk { folder, image, server: Processes(Vec::new()) };
         let needs = "a delayed disk needs root, FUSE, loop devices, mount and mkfs.ext4";
         disk.serve_image(&testbed.programs.this, sync_time).context(needs)?;
-        disk.mount_image().context(needs)?;
+        // With a journal, a sync that changes metadata would take the delay twice.
+        disk.mount_image(sync_time.is_zero()).context(needs)?;
         Ok(disk)
     }
 
@@ -48,9 +49,9 @@ impl DelayedDisk {
         Ok(())
     }
 
-    fn mount_image(&self) -> Result {
-        // With a journal, a sync that changes metadata would flush twice.
-        run(&["mkfs.ext4", "-q", "-O^has_journal", "-Enodiscard", &self.image], Stdio::null())?;
+    fn mount_image(&self, has_journal: bool) -> Result {
+        let journal = if has_journal { "-Ohas_journal" } else { "-O^has_journal" };
+        run(&["mkfs.ext4", "-q", journal, "-Enodiscard", &self.image], Stdio::null())?;
         std::fs::create_dir(&self.folder).context(&self.folder)?;
         run(&["mount", "-o", "loop,noinit_itable", &self.image, &self.folder], Stdio::null())?;
         std::fs::remove_dir(Path::new(&self.folder).join("lost+found")).context(&self.folder)

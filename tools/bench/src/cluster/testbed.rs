@@ -174,7 +174,7 @@ impl Testbed {
             wait_limit,
             lets_members_exit,
             members,
-            _proxies: proxies,
+            proxies,
             disks,
             folder,
         };

@@ -112,7 +112,7 @@ mod tests {
         let mut marked = vec![(PERFORMANCE, None), (BENCHMARKS, None), ("README.md", None)];
         marked.extend([(PERFORMANCE, Some("cloud-regions-3")), (BENCHMARKS, Some(FURTHER))]);
         for name in crate::scenarios::own_sections() {
-            let path = if name == "cloud-silent-leader" { PERFORMANCE } else { BENCHMARKS };
+            let path = if name.ends_with("-leader") { PERFORMANCE } else { BENCHMARKS };
             marked.push((path, Some(name)));
         }
         for (path, section) in marked {

@@ -21,7 +21,8 @@ const HEADLINE: [(&str, &str, &str); 7] = [
 ];
 
 /// The guide's figures besides the headline: the start and the end of a line's label.
-const IN_GUIDE: [(&str, &str); 2] = [("3 members 30 ms", "p50"), ("Paused leader", "")];
+const IN_GUIDE: [(&str, &str); 3] =
+    [("3 members 30 ms", "p50"), ("Paused leader", ""), ("Silent leader", "")];
 
 const SECTIONS: [(Standing, &str); 3] = [
     (Standing::AheadOrLevel, "Where Raft-KV is ahead or level"),

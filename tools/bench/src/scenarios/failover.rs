@@ -14,6 +14,7 @@ use crate::error::{Error, Result};
 use crate::findings::{Figure, quantile};
 use crate::interrupt;
 use crate::number_format::{count, micros};
+use crate::settings::ScenarioSizes;
 use crate::site::{Site, block_on};
 use crate::writer::{Links, Outcome, Plan, Put, Writer};
 
@@ -39,6 +40,8 @@ pub enum Failure {
     Killed,
     /// The connections stay open, as when the machine loses power.
     Paused,
+    /// The same, but the process is then replaced by a new one.
+    Lost,
 }
 
 /// One failure of a leader.
@@ -52,6 +55,25 @@ struct FailoverRound {
     refused: u64,
     /// Puts that got no response in time.
     unanswered: u64,
+}
+
+pub fn distant_title(sizes: &ScenarioSizes) -> String {
+    format!("Silent leader of members 30 ms apart, {} pauses", sizes.distant_pauses)
+}
+
+/// Pauses the leader of distant members in each round, and counts the elections that need a second term.
+pub fn distant(site: &mut Site<'_>) -> Result<Vec<Figure>> {
+    let (mut times, mut splits) = (Vec::new(), 0.0);
+    for _ in 0..site.sizes.distant_pauses {
+        let before = site.cluster.term()?;
+        times.push(round(&mut site.cluster, Failure::Lost)?.seconds * 1e6);
+        splits += f64::from(u8::from(site.cluster.term()? > before + 1));
+    }
+    Ok(vec![
+        Figure::new("median", quantile(&times, 0.5), micros).with_series(times.clone()),
+        Figure::new("p90", quantile(&times, 0.9), micros),
+        Figure::new("split votes", splits, count),
+    ])
 }
 
 /// Lets the leader fail in each round. The first figure has the time of each round as its series.
@@ -84,7 +106,7 @@ fn round(cluster: &mut Cluster, failure: Failure) -> Result<FailoverRound> {
         sleep(BEFORE).await;
         let killed = match failure {
             Failure::Killed => cluster.kill(leader),
-            Failure::Paused => cluster.pause(leader).map(|()| Instant::now())?,
+            Failure::Paused | Failure::Lost => cluster.pause(leader).map(|()| Instant::now())?,
         };
         while !shows_recovery(&writer.next().await?, killed) {
             interrupt::check()?;
@@ -95,7 +117,7 @@ fn round(cluster: &mut Cluster, failure: Failure) -> Result<FailoverRound> {
         }
         sleep(AFTER).await;
         match failure {
-            Failure::Killed => cluster.restart(leader)?,
+            Failure::Killed | Failure::Lost => cluster.restart(leader)?,
             Failure::Paused => {
                 sleep_until((killed + SILENCE).into()).await;
                 cluster.resume(leader)?;

@@ -167,7 +167,7 @@ pub fn standby(site: &mut Site<'_>) -> Result<Vec<Figure>> {
 }
 
 /// Starts a cluster that follows the site's at the endpoints `source`, and waits for its copy.
-fn start_follower(
+pub fn start_follower(
     site: &Site<'_>,
     source: &[String],
     members: usize,

@@ -164,6 +164,19 @@ fn every_cost_has_figures() {
 }
 
 #[test]
+#[ignore = "needs root, builds etcd with Go, and measures for a minute"]
+fn idle_and_stalled_clusters_have_figures() {
+    let names = ["cloud-distant-leader", "idle", "idle-standby", "stalled-disk"];
+    let found = compare(&[&["--smoke", "--only"], &names[..]].concat());
+    for nth in 0..names.len() {
+        for result in found["scenarios"][nth]["systems"].as_object().unwrap().values() {
+            let figures = result["figures"].as_object().unwrap_or_else(|| panic!("{result}"));
+            assert!(figures.values().all(|figure| figure["value"].is_number()), "{result}");
+        }
+    }
+}
+
+#[test]
 #[ignore = "builds etcd with Go, and measures for a minute"]
 fn following_has_figures_and_no_put_fails_during_cutover() {
     let found = compare(&["--smoke", "--only", "follow-etcd", "follow-large", "follow-standby"]);
