@@ -8,6 +8,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+mod ageing;
 mod api;
 mod backup;
 mod capacity;
