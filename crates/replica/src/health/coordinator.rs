@@ -244,7 +244,8 @@ impl Health {
         if self.disk_speed.is_in_doubt() {
             self.disk_probes.request();
         }
-        self.writing.is_none() && self.disk_probes.begins(now, self.times)
+        self.writing.is_none()
+            && self.disk_probes.begins(now, self.times, self.disk_speed.is_slow())
     }
 
     /// Returns the member that should follow this leader, unless disks and ranks make no difference.

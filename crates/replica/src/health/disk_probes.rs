@@ -9,6 +9,8 @@ use std::time::Duration;
 
 /// The longest time without a sync. With the timeout, a stall then shows within a minute.
 const IDLE_INTERVAL: Duration = Duration::from_secs(50);
+/// The same while the disk counts as slow, so that its recovery shows soon.
+const SLOW_INTERVAL: Duration = Duration::from_secs(10);
 /// The shortest time between two probes.
 const INTERVAL_MIN: Duration = Duration::from_secs(2);
 
@@ -41,8 +43,9 @@ impl DiskProbes {
     }
 
     /// Returns whether a probe begins now.
-    pub(super) fn begins(&mut self, now: u64, times: Times) -> bool {
-        let is_due = self.is_requested || now - self.synced_at >= times.ticks(IDLE_INTERVAL);
+    pub(super) fn begins(&mut self, now: u64, times: Times, is_slow: bool) -> bool {
+        let interval = if is_slow { SLOW_INTERVAL } else { IDLE_INTERVAL };
+        let is_due = self.is_requested || now - self.synced_at >= times.ticks(interval);
         let begins = is_due && self.allowed_at <= now;
         if begins {
             self.note_sync(now);

@@ -1,7 +1,7 @@
 //! Automatic compaction: the revision up to which the leader discards history, and when.
 
 use crate::config::HistoryRetention;
-use crate::state::cluster::times::{Times, plausible_seconds};
+use crate::state::cluster::times::Times;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -12,6 +12,8 @@ const REVISIONS_INTERVAL: Duration = Duration::from_secs(300);
 const URGENT_INTERVAL: Duration = Duration::from_secs(1);
 /// The revision is sampled this often per period, or per hour if the period is longer.
 const SAMPLES: u32 = 10;
+/// At a start, the time between two writes counts as at most this part of the period.
+const GAP_PART: u32 = 4;
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// The schedule of automatic compaction. Every member keeps it, so that a new leader continues.
@@ -50,27 +52,30 @@ impl AutoCompaction {
     }
 
     /// Takes the ages of earlier revisions from the replicated `times`, once, so that a restart does
-    /// not begin the period again. `second` is the Unix time.
+    /// not begin the period again. From here on only ticks count.
     ///
-    /// Ages count up to the last write. So neither a clock that is wrong now, nor the time for which
-    /// a cluster was down or lay in a backup, discards history. From here on only ticks count.
-    pub(crate) fn resume(&mut self, now: Duration, times: &Times, second: u64) {
+    /// A gap between two writes may be a step of a clock, or a time for which the cluster was down or
+    /// lay in a backup. So ages count up to the last write, with each gap capped, and without the
+    /// longest one.
+    pub(crate) fn resume(&mut self, now: Duration, times: &Times) {
         let Some(HistoryRetention::Period(period)) = self.retention else { return };
         if std::mem::replace(&mut self.has_resumed, true) {
             return;
         }
-        let plausible = plausible_seconds(second);
-        let recorded = || times.iter().filter(|it| plausible.contains(&it.second));
-        let Some(newest) = recorded().next_back().map(|it| it.second.min(second)) else { return };
-        let (mut earlier, mut latest) = (Vec::<(Duration, i64)>::new(), 0);
-        for sample in recorded() {
-            // After a clock has gone back, a revision is still no older than those before it.
-            latest = sample.second.max(latest);
-            let left = period.saturating_sub(Duration::from_secs(newest.saturating_sub(latest)));
-            let steps = left.as_nanos().div_ceil(interval_of(period).as_nanos().max(1));
+        let cap = i128::from((period / GAP_PART).as_secs().max(1));
+        let (mut earlier, mut later) = (Vec::<(Duration, i64)>::new(), None);
+        let (mut sum, mut longest) = (0, 0);
+        for sample in times.iter().rev() {
+            let next = later.replace(sample.second).unwrap_or(sample.second);
+            let gap = (i128::from(next) - i128::from(sample.second)).clamp(-cap, cap);
+            (sum, longest) = (sum + gap, longest.max(gap));
+            let age = Duration::from_secs(u64::try_from(sum - longest).unwrap_or(0));
+            let left = period.saturating_sub(age).as_nanos();
+            let steps = left.div_ceil(interval_of(period).as_nanos().max(1));
             let due = now + interval_of(period).saturating_mul(steps as u32);
-            earlier.pop_if(|(at, _)| *at == due);
-            earlier.push((due, sample.revision.0));
+            if earlier.last().is_none_or(|(at, _)| due < *at) {
+                earlier.push((due, sample.revision.0));
+            }
         }
         self.samples.extend(earlier);
         self.samples.make_contiguous().sort_unstable();
@@ -120,31 +125,30 @@ mod tests {
 
     /// Returns the targets at 0, 10 and 50 s after a start with a period of 100 s, where revision
     /// n + 1 was recorded at the nth of these seconds.
-    fn resumed(seconds: &[u64], second: u64) -> [i64; 3] {
+    fn resumed(seconds: &[u64]) -> [i64; 3] {
         let mut times = Times::default();
         for (revision, second) in (1..).map(store::Revision).zip(seconds.iter().copied()) {
             times.record(TimeSample { second, revision });
         }
         let period = HistoryRetention::Period(Duration::from_secs(100));
         let mut schedule = AutoCompaction::new(Some(period));
-        schedule.resume(Duration::ZERO, &times, second);
+        schedule.resume(Duration::ZERO, &times);
         [0, 10, 50].map(|at| schedule.target(Duration::from_secs(at), 99, false))
     }
 
     #[test]
     fn period_continues_after_a_start_from_the_last_write() {
-        let seconds = [0, 20, 25, 70, 120].map(|it| EPOCH + it);
-        assert_eq!(resumed(&seconds, EPOCH + 121), [2, 3, 4]);
-        assert_eq!(resumed(&seconds, EPOCH + 9_999_999), [2, 3, 4]);
+        assert_eq!(resumed(&Vec::from_iter((0..13).map(|n| EPOCH + 10 * n))), [2, 3, 7]);
+        assert_eq!(resumed(&Vec::from_iter((0..8).map(|n| EPOCH + 9999 * n))), [3, 3, 5]);
     }
 
     #[test]
-    fn one_wrong_clock_discards_no_history_at_a_start() {
-        let [early, late, now] = [0, 30, 40].map(|it| EPOCH + it);
+    fn wrong_clock_or_downtime_discards_no_history_at_a_start() {
+        let [early, late] = [0, 30].map(|it| EPOCH + it);
         for wrong in [5, EPOCH - 9_999_999, EPOCH + 3600, EPOCH + 9_999_999] {
-            assert_eq!(resumed(&[early, wrong, late], now), [0; 3], "{wrong}");
-            assert_eq!(resumed(&[early, late, wrong], now), [0; 3], "{wrong}");
-            assert_eq!(resumed(&[early, late], wrong), [0; 3], "{wrong}");
+            assert_eq!(resumed(&[early, wrong, late]), [0; 3], "{wrong}");
+            assert_eq!(resumed(&[early, late, wrong]), [0; 3], "{wrong}");
+            assert_eq!(resumed(&[early, late, wrong, wrong + 1]), [0; 3], "{wrong}");
         }
     }
 

@@ -252,7 +252,7 @@ impl Space {
         // A voter that has not been heard may keep a longer history.
         if context.has_quorum() && health.knows_settings(context) {
             for schedule in [&mut self.compaction, &mut self.agreed_compaction] {
-                schedule.resume(now, &state.cluster().times, context.next_second);
+                schedule.resume(now, &state.cluster().times);
             }
         }
         let mut revision = self.compaction.target(now, state.revision().0, is_short);

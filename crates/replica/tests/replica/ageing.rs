@@ -85,7 +85,7 @@ fn periodic_compaction_runs_although_all_members_restart_more_often() {
         cluster.tick(2);
         compacted.push(cluster.life(leader).published.view.compacted());
     }
-    assert_eq!(compacted, [-1, -1, -1, -1, -1, 2, 3]);
+    assert_eq!(compacted, [-1, -1, -1, -1, -1, -1, 2]);
 }
 
 /// Returns the probes of each member in the next so many seconds.
@@ -135,4 +135,15 @@ fn slow_probe_is_repeated_and_requests_share_probes() {
         cluster.tick(1);
     }
     assert_eq!(probes_within(&mut cluster, 0), [1, 1, 0]);
+}
+
+#[test]
+fn slow_disk_is_probed_more_often() {
+    let (mut cluster, _) = idle();
+    probes_within(&mut cluster, 1);
+    for _ in 0..2 {
+        cluster.round(id(1), vec![Input::DiskProbed(Duration::from_secs(1))]);
+    }
+    probes_within(&mut cluster, 3);
+    assert_eq!(probes_within(&mut cluster, 20)[0], 2);
 }
