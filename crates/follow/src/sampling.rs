@@ -13,7 +13,7 @@ use proto::mvccpb;
 use std::convert::Infallible;
 use std::time::Duration;
 use store::{KeyValue, Range, Version};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use wire::log::follow_report::Finding;
 
 const PAGE_KEYS: usize = 1000;
@@ -22,7 +22,7 @@ const PAGE_PAUSE: Duration = Duration::from_secs(1);
 const PASS_PAUSE: Duration = Duration::from_secs(30);
 /// The time that later passes take for each KiB, so that an idle standby causes little traffic.
 const LATER_KIB_PAUSE: Duration = Duration::from_secs(4);
-/// The time within which a later pass ends all the same.
+/// The time after which a later pass continues at full speed.
 const LATER_PASS_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The bytes of a response for each key, beside the key and its value.
 const KEY_OVERHEAD: usize = 24;
@@ -38,12 +38,15 @@ pub(crate) async fn sample(
     loop {
         let first = member.state().store.revision().0;
         let (mut next, mut pass_bytes) = (Some(Bytes::from_static(b"\0")), 0);
+        let deadline = Instant::now() + LATER_PASS_MAX;
         while let Some(key) = next {
             sleep(pause).await;
             let bytes;
             (next, bytes) = compare_page(member, source, key).await?;
             pass_bytes += bytes;
-            pause = PAGE_PAUSE.max(kib_pause * kib(bytes));
+            // The store may have grown since the pass that has set the pace.
+            let left = deadline.saturating_duration_since(Instant::now());
+            pause = PAGE_PAUSE.max(left.min(kib_pause * kib(bytes)));
         }
         kib_pause = LATER_KIB_PAUSE.min(LATER_PASS_MAX / kib(pass_bytes).max(1));
         pause = PAGE_PAUSE.max(kib_pause * kib(pass_bytes.min(PAGE_BYTES)));

@@ -30,6 +30,10 @@ const POLL_PAUSE: Duration = Duration::from_secs(1);
 const BLIND_PAUSE: Duration = Duration::from_secs(60);
 /// A pause also lasts this many times as long as the work before it, which bounds the source's load.
 const PAUSE_FACTOR: u32 = 20;
+/// A pause also lasts this long for each listed lease, which bounds an idle standby's traffic.
+const LISTED_LEASE_PAUSE: Duration = Duration::from_millis(20);
+/// The time for each question about a known lease, for the same reason.
+const REFRESHED_LEASE_PAUSE: Duration = Duration::from_millis(250);
 /// The calls about leases that are in flight together.
 const LEASE_CALLS_MAX: usize = 64;
 /// The leases in one entry.
@@ -55,16 +59,25 @@ pub(crate) async fn poll(
     source: &Source<impl Connection>,
     session: u64,
 ) -> Result<Infallible, Error> {
-    let mut page = Vec::new();
+    let (mut last_refreshed, mut refresh_at) = (None, Instant::now());
     loop {
         let began = Instant::now();
         let listing = Listing::read(member, source, 1).await?;
         // An id may have been granted again with another time-to-live, which no list shows.
-        page = listing.page_after(page.last().copied());
+        let mut page = Vec::new();
+        if refresh_at <= began {
+            page = listing.page_after(last_refreshed);
+            last_refreshed = page.last().copied();
+            refresh_at = began + REFRESHED_LEASE_PAUSE * page.len() as u32;
+        }
         let mut settings = listing.changes(source, |id| page.binary_search(&id).is_ok()).await?;
         // Not the time that many new leases take, after which the next poll is short.
-        let pause =
-            if settings.leases.is_empty() { PAUSE_FACTOR * began.elapsed() } else { POLL_PAUSE };
+        let pause = match settings.leases.is_empty() {
+            true => {
+                (PAUSE_FACTOR * began.elapsed()).max(LISTED_LEASE_PAUSE * listing.ids.len() as u32)
+            }
+            false => POLL_PAUSE,
+        };
         let known = member.state().store.compacted();
         let compacted = source.compacted_after(known).await?;
         settings.compacted = compacted.filter(|it| member.state().has_reached(*it)).unwrap_or(0);

@@ -185,7 +185,7 @@ impl Page {
             let second = |state: Option<ArchivedState>| state.unwrap_or_default().second;
             self.gauge("raftkv_backup_oldest_timestamp_seconds", "The oldest time that can be restored, or 0; only at the leader.", second(coverage.oldest));
             self.gauge("raftkv_backup_newest_timestamp_seconds", "The newest time that can be restored, or 0; only at the leader.", second(coverage.newest));
-            self.gauge("raftkv_backup_verified_timestamp_seconds", "When this leader last read the newest state's objects and found them intact, or 0.", coverage.verified_second);
+            self.gauge("raftkv_backup_verified_timestamp_seconds", "When this leader last completed a verification of the newest state's objects, or 0. It reads each again after a day.", coverage.verified_second);
             self.gauge("raftkv_backup_gaps", "The spans of time that cannot be restored; only at the leader.", coverage.gaps.len() as u64);
             self.gauge("raftkv_backup_gap_end_timestamp_seconds", "The end of the last gap that has ended, or 0; only at the leader.", second(coverage.gaps.iter().rev().find_map(|gap| gap.before)));
             self.gauge("raftkv_backup_cleanup_failing", "1 if objects cannot be expired or merged; only at the leader.", u64::from(!coverage.cleanup_error.is_empty()));
