@@ -104,6 +104,21 @@ fn absent_archive_is_reported_and_has_no_gap_after_its_return() {
 }
 
 #[test]
+fn directory_that_cannot_be_created_is_reported_and_created_after_the_repair() {
+    block_on(async {
+        let folder = tempfile::tempdir().unwrap();
+        let parent = folder.path().join("parent");
+        fs::write(&parent, "").unwrap();
+        let cluster = Archive::in_directory(&parent.join("archive")).start_cluster(1).await;
+        until("uploads fail", async || status(&cluster, "").await["state"] == "failing").await;
+        assert_prints(&client(&cluster, "status").await, false, &["cannot create"]);
+        fs::remove_file(&parent).unwrap();
+        fs::create_dir(&parent).unwrap();
+        until_archived(&cluster, put(&cluster, "key value").await, "").await;
+    });
+}
+
+#[test]
 fn missing_or_corrupt_object_fails_verify_and_restore() {
     block_on(async {
         let [folder, scratch] = [(); 2].map(|()| tempfile::tempdir().unwrap());

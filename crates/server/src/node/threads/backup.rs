@@ -34,7 +34,8 @@ struct Member {
     config: BackupConfig,
     files: BackupSource<FileDisk>,
     inbox: NodeInbox,
-    /// Whether a missing directory is created. Only the first attempt after a start does that.
+    /// Whether a missing directory is created. Once the archive has been opened, that
+    /// would hide a lost mount.
     may_create: Cell<bool>,
 }
 
@@ -90,21 +91,16 @@ impl archive::Member for Member {
                     "a trial restore uploads nothing; remove --backup-url",
                 ));
             }
-            let (location, creates) =
-                (self.config.location.clone(), self.may_create.replace(false));
+            let (location, creates) = (self.config.location.clone(), self.may_create.get());
             let opened = spawn_blocking(move || {
-                // No parent is created, because it may be a missing mount. Opening reports a failure.
-                if let Some(directory) = location.directory().filter(|_| creates) {
-                    let _ = whole_files::create_directory(directory, 0o700);
-                }
+                location.directory().filter(|_| creates).map_or(Ok(()), create_directory)?;
                 Archive::open(&location)
             });
             let hangs =
                 |_| io::Error::other("the archive's directory does not respond; check its mount");
-            timeout(BACKUP_OPEN_TIMEOUT, opened)
-                .await
-                .map_err(hangs)??
-                .map(|it| it.with_keys(self.service.setup.keys.backup.clone()))
+            let archive = timeout(BACKUP_OPEN_TIMEOUT, opened).await.map_err(hangs)???;
+            self.may_create.set(false);
+            Ok(archive.with_keys(self.service.setup.keys.backup.clone()))
         })
     }
 
@@ -139,5 +135,19 @@ impl archive::Member for Member {
 
     fn report(&self, status: &UploadStatus) {
         self.service.backup.report(status.clone());
+    }
+}
+
+/// Creates an archive's directory, but no parent, which may be a missing mount. Opening reports that.
+fn create_directory(directory: &std::path::Path) -> io::Result<()> {
+    match whole_files::create_directory(directory, 0o700) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io::Error::new(
+            error.kind(),
+            format!(
+                "cannot create {}: {error}; let the member's user write to its parent",
+                directory.display()
+            ),
+        )),
+        _ => Ok(()),
     }
 }
