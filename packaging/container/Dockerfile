@@ -1,6 +1,7 @@
 # Build from the repository's root:
 #
 #     docker build --file packaging/container/Dockerfile --tag raft-kv .
+#     docker build --file packaging/container/Dockerfile --target etcd --tag etcd .
 FROM rust:1-bookworm AS build
 WORKDIR /source
 COPY . .
@@ -10,15 +11,18 @@ RUN cargo xtask binary && strip target/dist/raft-kv
 RUN cargo xtask licences >target/licences
 RUN packaging/container/make-root target/dist/raft-kv target/licences /image
 
-FROM scratch
+# Stands in for etcd's image, which runs as root, and has no volume and no health check.
+FROM scratch AS etcd
 COPY --from=build /image/ /
+EXPOSE 2379 2380
+# Adds the defaults that a member's variables and arguments leave open; see docs/image.md.
+ENTRYPOINT ["raft-kv-entrypoint"]
+
+FROM etcd AS raft-kv
 # A new named volume takes the owner of its directory. The second one is usual for etcd.
 COPY --from=build --chown=65532:65532 /image/var/lib/raft-kv /var/lib/raft-kv
 COPY --from=build --chown=65532:65532 /image/var/lib/etcd /var/lib/etcd
 USER 65532:65532
 VOLUME /var/lib/raft-kv
-EXPOSE 2379 2380
 # With TLS or authentication, the check takes its settings from the ETCDCTL_* variables.
 HEALTHCHECK --interval=10s --timeout=10s --start-period=5m CMD ["raft-kv", "endpoint", "health"]
-# Adds the defaults that a member's variables and arguments leave open; see docs/image.md.
-ENTRYPOINT ["raft-kv-entrypoint"]

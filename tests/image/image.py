@@ -23,7 +23,7 @@ esac
 
 
 class Image:
-    def __init__(self, folder: Path, binary: Path, licences: Path) -> None:
+    def __init__(self, folder: Path, binary: Path, licences: Path, stage: str) -> None:
         self.folder = folder
         os.environ.update(BUILDAH_ISOLATION="chroot", TMPDIR=str(folder))
         storage = (f"--root={folder}/storage", f"--runroot={folder}/state", "--storage-driver=vfs")
@@ -34,7 +34,7 @@ class Image:
         run(
             *(*self.buildah, "build", "--pull-never", "--format=docker", "--from=builder"),
             *(f"--volume={source}:{target}:ro" for source, target in prebuilt.items()),
-            *("--file=packaging/container/Dockerfile", "--tag=raft-kv", "."),
+            *("--file=packaging/container/Dockerfile", f"--target={stage}", "--tag=raft-kv", "."),
         )
         inspected = json.loads(run(*self.buildah, "inspect", "--type=image", "raft-kv"))
         self.config = inspected["Docker"]["config"]
@@ -71,8 +71,13 @@ class Image:
         words = arguments.split() or self.config["Cmd"] or []
         return self.exec_command([*self.config["Entrypoint"], *words], options)
 
-    def is_healthy(self) -> bool:
-        return output_of(*self.exec_command(self.config["Healthcheck"]["Test"][1:])) is not None
+    def is_healthy(self, options: Sequence[str] = ()) -> bool:
+        """Runs the image's check, or else the usual one of Compose files."""
+        own = self.config.get("Healthcheck", {}).get("Test", [])[1:]
+        return (
+            output_of(*self.exec_command(own or ["etcdctl", "endpoint", "health"], options))
+            is not None
+        )
 
     @contextmanager
     def member(self, arguments: str, *options: str) -> Iterator[None]:
@@ -82,7 +87,7 @@ class Image:
 
         def has_started() -> bool:
             assert process.poll() is None, f"the member exited: {log.read_text()[-500:]}"
-            return self.is_healthy()
+            return self.is_healthy([it for it in options if it.startswith("--env=ETCDCTL_")])
 
         wait_until(f"  {arguments or 'the default command'} is healthy", has_started)
         yield

@@ -1,14 +1,15 @@
 """Runs the container image as earlier releases of it were run, and as etcd's image is."""
 
+import re
 import socket
 import subprocess
 import sys
 from pathlib import Path
 
 from image import Image
-from members import run
+from members import output_of, run, spawn, wait_until
 
-BINARY, LICENCES, FOLDER = map(Path, sys.argv[1:])
+BINARY, LICENCES, PEER, FOLDER = map(Path, sys.argv[1:])
 VOLUME = "/var/lib/raft-kv"
 
 
@@ -87,19 +88,71 @@ def no_empty_member_starts_beside_data(image: Image) -> None:
         ("", [image.volume("variables", VOLUME)]),
         ("server", [image.volume("default", VOLUME), f"--workingdir={VOLUME}"]),
     ):
-        command = image.command(arguments, options)
-        ended = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-        assert ended.returncode != 0 and "has a member's data" in ended.stderr, ended
+        require_refusal(image.command(arguments, options), "has a member's data")
 
 
-def require_data(path: str) -> None:
+def variant_runs_milvus_service(image: Image) -> None:
+    assert not any(image.config.get(it) for it in ("User", "Volumes", "Healthcheck")), image.config
+    settings = (
+        "AUTO_COMPACTION_MODE=revision",
+        "QUOTA_BACKEND_BYTES=4294967296",
+        "SNAPSHOT_COUNT=50000",
+    )
+    urls = "-advertise-client-urls=http://etcd:2379 -listen-client-urls http://0.0.0.0:2379"
+    (FOLDER / "milvus").mkdir()
+    options = [f"--volume={FOLDER}/milvus:/etcd", *(f"--env=ETCD_{it}" for it in settings)]
+    with image.member(f"etcd {urls} --data-dir /etcd", *options):
+        require_data("milvus", owner=0)
+
+
+def variant_takes_over_apisix_service(image: Image) -> None:
+    """Bitnami's image runs as user 1001."""
+    etcd = spawn(FOLDER / "etcd.log", PEER, "etcd", f"--data-dir={FOLDER}/bitnami/data")
+    wait_until("  etcd has a key", lambda: output_of(BINARY, "put", "route", "kept") is not None)
+    etcd.terminate()
+    etcd.wait()
+    run("chown", "-R", "1001:1001", FOLDER / "bitnami")
+    options = [
+        f"--volume={FOLDER}/bitnami:/bitnami/etcd",
+        "--env=ETCD_ENABLE_V2=true",
+        "--env=ALLOW_NONE_AUTHENTICATION=yes",
+        "--env=ETCD_ADVERTISE_CLIENT_URLS=http://etcd:2379",
+        "--env=ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379",
+    ]
+    require_refusal(image.command("", options), "ETCD_IMPORT_ETCD_DATA=true")
+    require_refusal(image.command("", [*options, "--env=ETCD_CFG_NAME=a"]), "ETCD_CFG_NAME")
+    more = ("ETCD_IMPORT_ETCD_DATA=true", "ETCD_ROOT_PASSWORD=secret", "ETCDCTL_USER=root:secret")
+    for _ in range(2):
+        with image.member("", *options, *(f"--env={it}" for it in more)):
+            require_refusal(image.command("get route"), "user name is empty")
+            assert run(*image.command("--user=root:secret get route")) == "route\nkept\n"
+    require_data("bitnami/data", owner=1001)
+    assert not run("find", FOLDER / "bitnami", "!", "-uid", "1001"), "files belong to another user"
+
+
+def variant_runs_the_compose_example(image: Image) -> None:
+    text = Path("packaging/container/compose.yaml").read_text()
+    pairs = re.findall(r"^ +(ETCD\w+): (.*)$", text.replace("${ROOT_PASSWORD:?}", "secret"), re.M)
+    variables = [f"--env={name}={value}" for name, value in pairs]
+    with image.member("", image.volume("example", "/var/lib/etcd"), *variables):
+        require_refusal(image.command("put key value"), "user name is empty")
+        run(*image.exec_command(["raft-kv", "status"], variables))
+    require_data("example", owner=0)
+
+
+def require_refusal(command: list[str], message: str) -> None:
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert ended.returncode != 0 and message in ended.stderr, ended
+
+
+def require_data(path: str, owner: int = 65532) -> None:
     members = FOLDER / path / "member/MEMBERS"
     assert members.exists(), f"no member has its data in {path}"
-    assert members.stat().st_uid == 65532, f"{members} belongs to another user"
+    assert members.stat().st_uid == owner, f"{members} belongs to another user"
 
 
 def main() -> None:
-    image = Image(FOLDER, BINARY, LICENCES)
+    image = Image(FOLDER, BINARY, LICENCES, "raft-kv")
     for check in (
         has_its_user_and_licences,
         default_command_serves_on_all_addresses,
@@ -109,6 +162,14 @@ def main() -> None:
         own_directories_stay_in_use,
         volume_at_etcds_place_holds_the_data,
         no_empty_member_starts_beside_data,
+    ):
+        print(check.__name__)
+        check(image)
+    image = Image(FOLDER, BINARY, LICENCES, "etcd")
+    for check in (
+        variant_runs_milvus_service,
+        variant_takes_over_apisix_service,
+        variant_runs_the_compose_example,
     ):
         print(check.__name__)
         check(image)

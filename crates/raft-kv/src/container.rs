@@ -3,6 +3,8 @@
 //! The image's defaults cannot be `ENV` or `CMD` of the Dockerfile: a member refuses a setting that
 //! is both a flag and a variable, and any argument of `docker run` replaces the whole `CMD`.
 
+mod bitnami;
+
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -22,7 +24,10 @@ pub fn run(words: Vec<OsString>) -> ExitCode {
         std::env::var_os(variable)
             .is_some_and(|it| !["", "false", "0"].iter().any(|off| it == *off))
     };
-    let words = match command(words, &is_set, default_data_directory) {
+    let checked = command(words, &is_set, default_data_directory).and_then(|words| {
+        if starts_member(&words) { bitnami::check_settings().map(|()| words) } else { Ok(words) }
+    });
+    let words = match checked {
         Ok(words) => words,
         Err(why) => {
             eprintln!("{NAME}: {why}");
@@ -38,8 +43,12 @@ pub fn run(words: Vec<OsString>) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Chooses the data directory of a member that is given none: [`DATA`], or `None` for the member's own
-/// default, which is a folder with this extension in the working directory.
+fn starts_member(words: &[OsString]) -> bool {
+    Path::new(&words[0]).ends_with("etcd") || words.get(1).is_some_and(|word| word == "server")
+}
+
+/// Chooses the data directory of a member that is given none: [`DATA`], Bitnami's, or `None` for the
+/// member's own default, which is a folder with this extension in the working directory.
 ///
 /// # Errors
 /// When that place has no data and another one has, because the member would start empty beside it.
@@ -65,13 +74,16 @@ fn default_data_directory(
         (current, is_own) = (ETCD_VOLUME.into(), true);
         std::env::set_current_dir(&current).map_err(|error| format!("{ETCD_VOLUME}: {error}"))?;
     }
+    let is_bitnami = [" /bitnami ", " /bitnami/etcd"].iter().any(|path| mounts.contains(path))
+        || has_data(bitnami::DATA.as_ref());
+    let default = if is_bitnami && !has_data(DATA.as_ref()) { bitnami::DATA } else { DATA };
     let folders = [root, &current, VOLUME.as_ref(), ETCD_VOLUME.as_ref()].into_iter();
     let mut found: Vec<PathBuf> = folders.flat_map(below).collect();
-    found.extend([DATA, VOLUME, ETCD_VOLUME].map(PathBuf::from));
+    found.extend([DATA, VOLUME, ETCD_VOLUME, bitnami::DATA, bitnami::VOLUME].map(PathBuf::from));
     found.retain(|path| has_data(path));
     let is_chosen = |path: &PathBuf| match is_own {
         true => path.parent() == Some(&current) && path.extension() == Some(extension.as_ref()),
-        false => path == Path::new(DATA),
+        false => path == Path::new(default),
     };
     match found.first().filter(|_| !found.iter().any(is_chosen)) {
         Some(other) => Err(format!(
@@ -79,7 +91,7 @@ fn default_data_directory(
              or --data-dir, to that directory or to a new one",
             other.display()
         )),
-        None => Ok((!is_own).then_some(DATA)),
+        None => Ok((!is_own).then_some(default)),
     }
 }
 
@@ -98,13 +110,12 @@ fn command(
     if !PROGRAMS.iter().any(|program| name == *program) {
         words.insert(0, "raft-kv".into());
     }
-    let is_server = words.get(1).is_some_and(|word| word == "server");
     let has_flag = |name: &str| {
         let names = words.iter().filter_map(|word| word.to_str()?.strip_prefix('-'));
         names.map(|it| it.trim_start_matches('-')).any(|it| it.split('=').next() == Some(name))
     };
     let needs_nothing = ["config-file", "version", "help", "h"].into_iter().any(has_flag);
-    if !(is_etcd || is_server) || is_set("ETCD_CONFIG_FILE") || needs_nothing {
+    if !starts_member(&words) || is_set("ETCD_CONFIG_FILE") || needs_nothing {
         return Ok(words);
     }
     let mut defaults = Vec::new();

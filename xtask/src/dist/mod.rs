@@ -60,7 +60,9 @@ pub fn run(options: Options) -> Result<()> {
         debian::build(&contents, &release, glibc_minor, &staging, &folder)?,
     ];
     if options.has_image {
-        names.push(image(&contents, &release, &staging, &folder)?);
+        for (stage, file) in [("raft-kv", "raft-kv"), ("etcd", "raft-kv-etcd")] {
+            names.push(image((stage, file), &contents, &release, &staging, &folder)?);
+        }
     }
     remove(&staging)?;
     if let Some(profile) = profile {
@@ -117,10 +119,16 @@ fn check_linkage(binary: &Path, architecture: Architecture, allows_any_glibc: bo
     })
 }
 
-/// Writes the container image as an archive, and returns its file name.
-fn image(contents: &Contents, release: &Release, staging: &Path, folder: &Path) -> Result<String> {
+/// Writes a `stage` of the Dockerfile as an archive whose name begins with `file`. Returns that name.
+fn image(
+    (stage, file): (&str, &str),
+    contents: &Contents,
+    release: &Release,
+    staging: &Path,
+    folder: &Path,
+) -> Result<String> {
     let architecture = contents.architecture.debian_name;
-    let name = format!("raft-kv_{}_{architecture}.image.tgz", release.version);
+    let name = format!("{file}_{}_{architecture}.image.tgz", release.version);
     let number = release.version.split('+').next().unwrap_or_default();
     let licences = staging.join("licences");
     write(&licences, &contents.licences, 0o644)?;
@@ -128,8 +136,9 @@ fn image(contents: &Contents, release: &Release, staging: &Path, folder: &Path) 
         Command::new(xtask::root().join("packaging/container/make-image"))
             .env("SOURCE_DATE_EPOCH", release.time.to_string())
             .args([&contents.binary, &licences])
-            .args([architecture, &format!("raft-kv:{number}-{architecture}")])
-            .arg(folder.join(&name)),
+            .args([architecture, &format!("{stage}:{number}-{architecture}")])
+            .arg(folder.join(&name))
+            .arg(stage),
     )?;
     Ok(name)
 }
