@@ -43,6 +43,8 @@ pub enum Kind<'a> {
     ClientCertificate,
     /// Members differ in a setting that must be equal.
     SettingDiffers,
+    /// A member has a root password, but authentication is off.
+    PasswordIgnored,
 }
 
 impl<'a> Kind<'a> {
@@ -69,6 +71,7 @@ impl<'a> Kind<'a> {
             Kind::Certificate => "certificate",
             Kind::ClientCertificate => "client_certificate",
             Kind::SettingDiffers => "setting_differs",
+            Kind::PasswordIgnored => "password_ignored",
         }
     }
 }

@@ -40,6 +40,7 @@ impl Findings {
             findings.check_backup(survey, member);
             findings.check_following(member);
             findings.check_certificates(member);
+            findings.check_password(member);
         }
         findings.check_standbys(survey);
         findings.compare_settings(survey);
@@ -283,6 +284,16 @@ impl Findings {
             let remedy = "Renew it (`raft-kv setup renew`, if setup made it), give it to that \
                           client, and let the client connect again";
             self.add(Kind::ClientCertificate, Some(member), &cause, remedy);
+        }
+    }
+
+    fn check_password(&mut self, member: &Member) {
+        if member.part.ignores_root_password {
+            let cause = "--root-password is set, but authentication is off: the flag applies only \
+                         when a cluster is founded or taken over";
+            let remedy =
+                "Run `raft-kv user add root` and `raft-kv auth enable`, or remove the flag";
+            self.add(Kind::PasswordIgnored, Some(member), cause, remedy);
         }
     }
 

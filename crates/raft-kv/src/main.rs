@@ -16,7 +16,6 @@ mod recover;
 #[cfg(test)]
 mod reference;
 mod restore;
-mod scratch;
 mod setup;
 mod snapshots;
 mod trial;

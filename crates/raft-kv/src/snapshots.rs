@@ -123,7 +123,7 @@ pub fn read_dataset(
     check: HashCheck,
     scratch: &Path,
 ) -> Result<(Dataset, String), String> {
-    let Contents { store, auth, generation, ancestry, level, missing_leases } =
+    let Contents { store, auth, generation, ancestry, level, missing_leases, .. } =
         load(file, check, scratch)?;
     if let Some(first) = missing_leases.first() {
         cli::print_error(format_args!(
@@ -150,7 +150,7 @@ pub fn read_dataset(
 
 fn load(path: &Path, check: HashCheck, scratch: &Path) -> Result<Contents, String> {
     read(path, |file, progress| {
-        snapshot::load(file, check, &crate::scratch::cache(scratch), progress)
+        snapshot::load(file, check, &server::scratch_cache(scratch), progress)
     })
 }
 

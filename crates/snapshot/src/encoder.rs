@@ -226,7 +226,7 @@ impl Records {
                 records.sort_unstable();
                 pick(&records)
             }
-            Bucket::Keys | Bucket::Members | Bucket::Other => None,
+            Bucket::Keys | Bucket::Members | Bucket::Alarms | Bucket::Other => None,
         }
     }
 }

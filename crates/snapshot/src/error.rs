@@ -81,3 +81,61 @@ impl fmt::Display for Error {
 }
 
 impl std::error::Error for Error {}
+
+/// The reason why etcd's data directory cannot be taken over. The text includes the action to take.
+#[derive(Debug)]
+pub enum TakeoverError {
+    /// The log cannot be read.
+    Io(io::Error),
+    /// A record of the log is invalid, or a segment is missing between two others.
+    CorruptLog,
+    /// The log does not reach back to the database's last entry.
+    LogTooShort,
+    /// The log has a change that the database may lack.
+    Lagging,
+    /// The cluster has this many members.
+    SeveralMembers(usize),
+    /// etcd has the alarm `CORRUPT`.
+    Alarm,
+}
+
+impl From<io::Error> for TakeoverError {
+    fn from(error: io::Error) -> TakeoverError {
+        TakeoverError::Io(error)
+    }
+}
+
+impl fmt::Display for TakeoverError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const STOP_CLEANLY: &str = "Start etcd again, put any key, stop etcd with SIGTERM (as \
+                                    `docker stop` does), wait until it has exited, and retry";
+        match self {
+            TakeoverError::Io(error) => write!(f, "cannot read etcd's log: {error}"),
+            TakeoverError::CorruptLog => f.write_str(
+                "etcd's log is corrupt. If etcd still starts, move the data with a snapshot; \
+                 otherwise see \"If etcd no longer starts\" in docs/coming-from-etcd.md",
+            ),
+            TakeoverError::LogTooShort => write!(
+                f,
+                "etcd's log does not reach back to its database's last entry, so writes may be \
+                 missing. {STOP_CLEANLY}"
+            ),
+            TakeoverError::Lagging => write!(
+                f,
+                "etcd's log has writes that its database may lack, as after a crash. {STOP_CLEANLY}"
+            ),
+            TakeoverError::SeveralMembers(count) => write!(
+                f,
+                "etcd's cluster has {count} members, and only a sole member can be taken over. Move \
+                 the data while etcd runs, or with a snapshot: see \
+                 docs/coming-from-etcd.md#moving-data"
+            ),
+            TakeoverError::Alarm => f.write_str(
+                "etcd has the alarm CORRUPT: its data is corrupt, or a live move has fenced it. \
+                 If the data is right, start etcd and run `etcdctl alarm disarm`",
+            ),
+        }
+    }
+}
+
+impl std::error::Error for TakeoverError {}

@@ -3,7 +3,7 @@
 use crate::bolt::Visitor;
 use crate::error::Error;
 use crate::file::{self, HashCheck, Source};
-use crate::metadata::Metadata;
+use crate::metadata::{EtcdState, Metadata};
 use crate::schema::{self, Bucket};
 use replica::{Ancestry, Auth, FeatureLevel};
 use std::sync::Arc;
@@ -24,6 +24,8 @@ pub struct Contents {
     pub level: FeatureLevel,
     /// See [`Imported::missing_leases`].
     pub missing_leases: Vec<LeaseId>,
+    /// The member that has written the file, which only a takeover needs.
+    pub etcd: EtcdState,
 }
 
 #[derive(Default)]
@@ -56,8 +58,8 @@ pub fn load(
     if !loader.has_keys_bucket {
         return Err(Error::NotASnapshot);
     }
-    let Metadata { auth, leases, compacted, generation, ancestry, level, is_of_etcd } =
-        loader.metadata;
+    let Metadata { auth, leases, compacted, generation, ancestry, level, etcd } = loader.metadata;
+    let is_of_etcd = !etcd.members.is_empty();
     let auth = Auth::from_etcd(auth).map_err(Error::corrupt)?;
     for (id, ttl) in leases {
         loader.import.add_lease(LeaseId(id), ttl).map_err(Error::corrupt)?;
@@ -69,7 +71,7 @@ pub fn load(
     let (generation, ancestry) =
         if is_of_etcd { Default::default() } else { (generation, ancestry) };
     let level = level.filter(|_| !is_of_etcd).unwrap_or(FeatureLevel::FIRST);
-    Ok(Contents { store, auth, generation, ancestry, level, missing_leases })
+    Ok(Contents { store, auth, generation, ancestry, level, missing_leases, etcd })
 }
 
 impl Visitor for Loader {

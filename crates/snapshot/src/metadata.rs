@@ -4,6 +4,7 @@ use crate::error::Error;
 use crate::schema::{self, Bucket};
 use prost::Message;
 use replica::{Ancestry, EtcdAuth, FeatureLevel};
+use std::collections::BTreeSet;
 
 /// The newest storage version whose schema is known, as major and minor number.
 const STORAGE_VERSION_MAX: (u64, u64) = (3, 7);
@@ -18,8 +19,19 @@ pub(crate) struct Metadata {
     pub(crate) generation: i64,
     pub(crate) ancestry: Ancestry,
     pub(crate) level: Option<FeatureLevel>,
-    /// Whether etcd has written to the file. Its restore adds the members, and keeps unknown keys.
-    pub(crate) is_of_etcd: bool,
+    pub(crate) etcd: EtcdState,
+}
+
+/// The facts about the etcd member that has written a database.
+#[derive(Debug, Default)]
+pub struct EtcdState {
+    /// The index of an entry up to which the database has applied the log.
+    pub applied: u64,
+    /// The ids of the cluster's members. Empty unless etcd has written to the file: its restore
+    /// adds the members, and keeps unknown keys.
+    pub members: BTreeSet<u64>,
+    /// Whether the alarm `CORRUPT` is active.
+    pub has_corruption_alarm: bool,
 }
 
 impl Metadata {
@@ -31,7 +43,17 @@ impl Metadata {
                 let schema::Lease { id, ttl } = decode(value, "lease")?;
                 self.leases.push((id, ttl));
             }
-            (Bucket::Members, _) => self.is_of_etcd = true,
+            (Bucket::Members, _) => {
+                let id = u64::from_str_radix(&String::from_utf8_lossy(key), 16);
+                self.etcd.members.insert(id.unwrap_or_default());
+            }
+            (Bucket::Alarms, _) => {
+                self.etcd.has_corruption_alarm |=
+                    schema::Alarm::decode(key).is_ok_and(|it| it.kind == schema::CORRUPT);
+            }
+            (Bucket::Meta, schema::APPLIED_INDEX) => {
+                self.etcd.applied = value.try_into().map_or(0, u64::from_be_bytes);
+            }
             (Bucket::Users, _) => self.auth.users.push(decode(value, "user")?),
             (Bucket::Roles, _) => self.auth.roles.push(decode(value, "role")?),
             (Bucket::Auth, schema::AUTH_ENABLED) => match value {

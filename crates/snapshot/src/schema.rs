@@ -15,6 +15,7 @@ pub(crate) const FEATURE_LEVEL: &[u8] = b"raftKvFeatureLevel";
 /// Another such key: the history of the data, from feature level 20 on.
 pub(crate) const ANCESTRY: &[u8] = b"raftKvAncestry";
 /// Keys of the bucket `meta`.
+pub(crate) const APPLIED_INDEX: &[u8] = b"consistent_index";
 pub(crate) const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
 pub(crate) const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
 pub(crate) const STORAGE_VERSION: &[u8] = b"storageVersion";
@@ -35,6 +36,7 @@ const LEASE: u32 = 6;
 /// The buckets by their meaning for Raft-KV.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Bucket {
+    Alarms,
     Auth,
     Roles,
     Users,
@@ -43,14 +45,14 @@ pub(crate) enum Bucket {
     /// Only etcd writes records to it.
     Members,
     Meta,
-    /// Removed members, alarms and the cluster version, which a new cluster does not inherit.
+    /// Removed members and the cluster version, which a new cluster does not inherit.
     #[default]
     Other,
 }
 
 /// All of etcd's buckets, ascending by name.
 pub(crate) const BUCKETS: [(&[u8], Bucket); 10] = [
-    (b"alarm", Bucket::Other),
+    (b"alarm", Bucket::Alarms),
     (b"auth", Bucket::Auth),
     (b"authRoles", Bucket::Roles),
     (b"authUsers", Bucket::Users),
@@ -70,6 +72,16 @@ pub(crate) struct Lease {
     #[prost(int64, tag = "2")]
     pub(crate) ttl: i64,
 }
+
+/// A key of the bucket `alarm`. Its member, field 1, is not used.
+#[derive(prost::Message)]
+pub(crate) struct Alarm {
+    #[prost(int32, tag = "2")]
+    pub(crate) kind: i32,
+}
+
+/// The kind of the alarm `CORRUPT`.
+pub(crate) const CORRUPT: i32 = 2;
 
 impl Bucket {
     pub(crate) fn named(name: &[u8]) -> Bucket {

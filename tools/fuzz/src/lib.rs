@@ -9,6 +9,7 @@
 
 mod client_calls;
 mod compressed_values;
+mod etcd_logs;
 mod generated_seeds;
 mod input;
 mod json_requests;
@@ -22,6 +23,7 @@ mod tokens;
 
 pub use client_calls::client_calls;
 pub use compressed_values::compressed_values;
+pub use etcd_logs::etcd_logs;
 pub use generated_seeds::{generated_seeds, write_generated_seeds};
 pub use json_requests::json_requests;
 pub use key_files::key_files;
@@ -35,7 +37,7 @@ pub use tokens::tokens;
 pub type Target = fn(&[u8]);
 
 /// All targets by name.
-pub const TARGETS: [(&str, Target); 9] = [
+pub const TARGETS: [(&str, Target); 10] = [
     ("peer_frames", peer_frames),
     ("peer_messages", peer_messages),
     ("log_recovery", log_recovery),
@@ -44,5 +46,6 @@ pub const TARGETS: [(&str, Target); 9] = [
     ("tokens", tokens),
     ("key_files", key_files),
     ("snapshot_files", snapshot_files),
+    ("etcd_logs", etcd_logs),
     ("compressed_values", compressed_values),
 ];

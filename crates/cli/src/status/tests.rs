@@ -127,7 +127,7 @@ fn set_flag(survey: &mut Survey, values: [&str; 3]) {
 #[test]
 fn each_threshold_separates_no_problem_from_its_kind() {
     type Change = fn(&mut Survey);
-    let rows: [(&str, [Change; 2]); 7] = [
+    let rows: [(&str, [Change; 2]); 8] = [
         (
             "no_quorum",
             [|it| it.health.tolerated_failures = 0, |it| it.health.tolerated_failures = -1],
@@ -156,6 +156,7 @@ fn each_threshold_separates_no_problem_from_its_kind() {
             ],
         ),
         ("following", [|it| _ = follow(it, 60_000), |it| _ = follow(it, 60_001)]),
+        ("password_ignored", [|_| (), |it| it.members[1].part.ignores_root_password = true]),
         ("setting_differs", [|it| set_flag(it, ["a"; 3]), |it| set_flag(it, ["a", "a", "none"])]),
     ];
     for (kind, [below, at]) in rows {

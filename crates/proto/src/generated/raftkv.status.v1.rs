@@ -128,6 +128,9 @@ pub struct MemberPart {
     /// empty.
     #[prost(string, tag = "15")]
     pub refusal_of_source_clients: ::prost::alloc::string::String,
+    /// The member has `--root-password`, but authentication is off.
+    #[prost(bool, tag = "16")]
+    pub ignores_root_password: bool,
 }
 /// The two limits that the overview's `quota_bytes` combines.
 #[non_exhaustive]

@@ -104,7 +104,7 @@ impl Source {
 
     /// Lets the states that are loaded keep their long values in this directory.
     pub(super) fn with_scratch(self, directory: &Path) -> Source {
-        Source { archive: self.archive.with_cache(crate::scratch::cache(directory)), ..self }
+        Source { archive: self.archive.with_cache(server::scratch_cache(directory)), ..self }
     }
 
     /// Returns all histories with their contents, oldest first.

@@ -8,3 +8,4 @@ mod health;
 mod monitoring;
 mod service_manager;
 mod status;
+mod takeover;

@@ -7,6 +7,7 @@ mod client;
 mod commands;
 mod identities;
 mod revocation_lists;
+mod root_password;
 mod server_names;
 mod tls;
 

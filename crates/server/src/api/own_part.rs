@@ -65,6 +65,7 @@ impl Shared {
             let refusal = self.setup.keys.refusal_of_source_clients();
             refusal.unwrap_or_default().clone_into(&mut part.refusal_of_source_clients);
         }
+        part.ignores_root_password = self.ignores_root_password();
         part.supported_level = FeatureLevel::LATEST.0;
         part
     }

@@ -77,10 +77,7 @@ fn classify(path: &Path) -> io::Result<Option<Foreign>> {
         return Ok(None);
     }
     let names = names(path)?;
-    let is_etcd_segment = |name: &String| {
-        let numbers = name.strip_suffix(".wal").and_then(|stem| stem.split_once('-'));
-        numbers.is_some_and(|(sequence, index)| (sequence.len(), index.len()) == (16, 16))
-    };
+    let is_etcd_segment = |name: &String| snapshot::EtcdLog::first_index_of(name).is_some();
     if ETCD.iter().any(|file| path.join(file).exists()) || names.iter().any(is_etcd_segment) {
         return Ok(Some(Foreign::Etcd));
     }
@@ -126,7 +123,8 @@ pub fn warn_of_others(config: &Config) {
     }
 }
 
-fn names(path: &Path) -> io::Result<Vec<String>> {
+/// Returns the sorted names in a directory.
+pub(super) fn names(path: &Path) -> io::Result<Vec<String>> {
     let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into());
     let mut names = fs::read_dir(path)?.map(name).collect::<io::Result<Vec<String>>>()?;
     names.sort_unstable();

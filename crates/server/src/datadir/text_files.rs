@@ -29,8 +29,11 @@ const ADVERTISED_TITLE: &str = "raft-kv advertised 1\n";
 pub const FORCED: &str = "FORCED";
 /// The contents of that file after a restore of several members. Otherwise it is empty.
 pub const RESTORED: &str = "restored\n";
+/// The file that says that the member has founded or taken over a cluster with `--root-password`,
+/// and has not yet seen authentication enabled.
+pub const UNPROTECTED: &str = "UNPROTECTED";
 /// The text files of a member. Each begins with `raft-kv`.
-pub(super) const TEXT_FILES: [&str; 3] = [MEMBERS, UNFINISHED, ADVERTISED];
+pub(super) const TEXT_FILES: [&str; 4] = [MEMBERS, UNFINISHED, ADVERTISED, UNPROTECTED];
 
 /// Reads the members of the cluster; `None` if the directory has no list.
 ///
@@ -70,6 +73,20 @@ pub fn write_advertised(path: &Path, urls: &[Url]) -> io::Result<()> {
     }
     let text = format!("{ADVERTISED_TITLE}{}\n", to_list(urls));
     with_reserve(path, || write_synced(&path.join(ADVERTISED), &text))?;
+    File::open(path)?.sync_all()
+}
+
+/// Creates or removes the file [`UNPROTECTED`], durably.
+///
+/// # Errors
+/// The system's error.
+pub fn set_unprotected(path: &Path, is_unprotected: bool) -> io::Result<()> {
+    let file = path.join(UNPROTECTED);
+    match (is_unprotected, file.exists()) {
+        (true, _) => write_synced(&file, "raft-kv has yet to apply --root-password\n")?,
+        (false, true) => fs::remove_file(file)?,
+        (false, false) => return Ok(()),
+    }
     File::open(path)?.sync_all()
 }
 

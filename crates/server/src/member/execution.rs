@@ -9,13 +9,14 @@ use crate::base::limits::OWN_NAMES_TIMEOUT;
 use crate::base::os::open_files::{ConnectionKind, FileBudget};
 use crate::base::os::random::random_u64;
 use crate::base::urls::Url;
+use crate::datadir::etcd_files::EtcdFiles;
 use crate::datadir::exclusion;
 use crate::datadir::layout::{DataDir, has_log};
-use crate::datadir::text_files::FORCED;
+use crate::datadir::text_files::{FORCED, set_unprotected};
 use crate::member::cancel::{Cancelled, unless_cancelled};
 use crate::member::plan::{Action, Joining};
 use crate::member::start_error::StartError;
-use crate::member::{discovery, join, moving, new_cluster, registry};
+use crate::member::{discovery, join, moving, new_cluster, registry, root_password, takeover};
 use crate::net::addresses::PeerAddresses;
 use crate::net::connections::accept::LimitedListener;
 use crate::net::connections::listeners::{Listeners, Port};
@@ -42,6 +43,8 @@ pub(super) struct Execution<'a> {
     /// The lock of the directory, once it is held.
     pub(super) locked: Option<LockedDisk<FileDisk>>,
     pub(super) cancelled: Cancelled<'a>,
+    /// Whether the member founds its cluster with a root password.
+    pub(super) protects: bool,
 }
 
 impl Execution<'_> {
@@ -58,6 +61,7 @@ impl Execution<'_> {
                 self.found(registered.map_err(StartError::Registry)?)
             }
             Action::Join(joining) => self.join(joining),
+            Action::TakeOver => self.take_over(),
             Action::Resume(cluster) => {
                 let check = moving::check_not_running(
                     self.config,
@@ -81,6 +85,9 @@ impl Execution<'_> {
         if sets_aside {
             exclusion::set_aside(&locked, random_u64()?).map_err(at)?;
         }
+        if !has_log(&self.dir.files).map_err(at)? {
+            set_unprotected(&self.dir.files, self.protects).map_err(at)?;
+        }
         if !self.config.bootstrap.forces_new_cluster {
             let _ = fs::remove_file(self.dir.files.join(FORCED));
         }
@@ -90,7 +97,24 @@ impl Execution<'_> {
         }
     }
 
-    fn found(&self, cluster: Cluster) -> Result<(Cluster, Sockets), StartError> {
+    fn take_over(&mut self) -> Result<(Cluster, Sockets), StartError> {
+        let failed = |error: io::Error| match error.kind() {
+            io::ErrorKind::Interrupted => StartError::Cancelled,
+            _ => StartError::Takeover { path: self.dir.root.clone(), error },
+        };
+        root_password::read(self.config)?;
+        let etcd = EtcdFiles::open(self.dir).map_err(failed)?;
+        let sockets = self.bind(&Cluster::default())?;
+        let cluster =
+            takeover::take_over(etcd, (self.config, self.dir), self.cancelled).map_err(failed)?;
+        self.locked = Some(lock(self.dir)?);
+        Ok((cluster, sockets))
+    }
+
+    fn found(&mut self, cluster: Cluster) -> Result<(Cluster, Sockets), StartError> {
+        // A standby gets its users from its source.
+        self.protects =
+            root_password::read(self.config)?.is_some() && self.config.follow.urls.is_empty();
         let sockets = self.bind(&cluster)?;
         if !self.config.bootstrap.is_advertised && cluster.first.len() == 1 {
             return Ok((cluster, sockets));

@@ -8,6 +8,7 @@ mod tests;
 use crate::base::cluster::{Cluster, Join, label, peer_urls};
 use crate::base::urls::{Url, are_equal};
 use crate::datadir::facts::{DirectoryFacts, ForcedSince, LogFacts, StoredMembers};
+use crate::datadir::foreign_files::Foreign;
 use crate::datadir::rebuild::Rebuilt;
 use crate::member::start_error::StartError;
 use crate::settings::bootstrap::{Bootstrap, Founders, Source};
@@ -39,6 +40,8 @@ pub(super) enum Action {
     Register(Box<Registry>),
     /// Asks a running member.
     Join(Joining),
+    /// Replaces etcd's files by a log with the same data.
+    TakeOver,
     /// Continues from the log.
     Resume(Cluster),
     /// Makes the member of the log the only one of a new cluster.
@@ -63,6 +66,7 @@ pub(super) fn plan(config: &Config, facts: DirectoryFacts) -> Plan {
     let is_joining = flags.join.is_some() && !flags.forces_new_cluster;
     let action = match facts {
         DirectoryFacts::Empty => first_start(config),
+        DirectoryFacts::Foreign(Foreign::Etcd) if flags.imports_etcd_data => Ok(Action::TakeOver),
         DirectoryFacts::Foreign(found) => Err(StartError::NotOurs { path, found }),
         DirectoryFacts::Log(log)
             if is_joining && matches!(log.exclusion, Some((Exclusion::Stale, _))) =>

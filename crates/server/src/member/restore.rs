@@ -97,33 +97,10 @@ impl RestoreTarget {
         for folder in [&self.dir.root, &self.dir.files] {
             let _ = fs::remove_file(folder.join(wal::RESERVE_NAME));
         }
-        // Without the file, the part's own lock would look like that of a running member.
-        fs::File::create(part.contents().join(LOCK))?;
-        // Held to the end, because this LOCK replaces a present one.
-        let locked = lock(&part.contents())?;
-        self.write_files(&locked, dataset, pace)?;
+        let _locked = fill_part(&part, &self.cluster, dataset, pace)?;
         give(part.root())?;
         self.dir.remove_old_guard()?;
         part.publish()
-    }
-
-    fn write_files(
-        &self,
-        locked: &LockedDisk<FileDisk>,
-        dataset: Dataset,
-        pace: Pace<'_>,
-    ) -> io::Result<()> {
-        let path = locked.disk().path();
-        fs::write(path.join(GUARD), GUARD_TEXT)?;
-        let log = (self.cluster.identity(), wal::Options::default());
-        let files = WriteBehind::start(locked.disk().clone())?;
-        let founders = self.cluster.first.clone();
-        let known = found_cluster((locked, files), log, founders, dataset, first_term(), pace)?;
-        // A --force-new-cluster that has stayed in the flags would expel the other founders.
-        if self.cluster.first.len() > 1 {
-            fs::write(path.join(text_files::FORCED), text_files::RESTORED)?;
-        }
-        text_files::write_members(path, &Cluster { known, ..self.cluster.clone() })
     }
 
     fn check_empty(&self) -> io::Result<()> {
@@ -133,6 +110,31 @@ impl RestoreTarget {
     fn failure(&self, error: &io::Error) -> String {
         format!("cannot restore into {}: {error}", self.dir.root.display())
     }
+}
+
+/// Writes the files of a founder of `cluster` that begins with `dataset`. Returns the cluster as they
+/// describe it, and their lock. The caller holds that to the end, because it replaces a present one.
+pub(super) fn fill_part(
+    part: &Part,
+    cluster: &Cluster,
+    dataset: Dataset,
+    pace: Pace<'_>,
+) -> io::Result<(Cluster, LockedDisk<FileDisk>)> {
+    let path = part.contents();
+    // Without the file, the part's own lock would look like that of a running member.
+    fs::File::create(path.join(LOCK))?;
+    let locked = lock(&path)?;
+    fs::write(path.join(GUARD), GUARD_TEXT)?;
+    let log = (cluster.identity(), wal::Options::default());
+    let files = WriteBehind::start(locked.disk().clone())?;
+    let founders = cluster.first.clone();
+    let known = found_cluster((&locked, files), log, founders, dataset, first_term(), pace)?;
+    // A --force-new-cluster that has stayed in the flags would expel the other founders.
+    if cluster.first.len() > 1 {
+        fs::write(path.join(text_files::FORCED), text_files::RESTORED)?;
+    }
+    let cluster = Cluster { known, ..cluster.clone() };
+    text_files::write_members(&path, &cluster).map(|()| (cluster, locked))
 }
 
 fn lock(path: &Path) -> io::Result<LockedDisk<FileDisk>> {

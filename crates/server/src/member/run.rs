@@ -3,7 +3,7 @@
 use crate::base::key_files::start_reloader;
 use crate::base::logging;
 use crate::base::logging::{LogFiles, LogOutput};
-use crate::base::os::{open_files, service_manager};
+use crate::base::os::{file_owner, open_files, service_manager};
 use crate::base::version::Build;
 use crate::member::cancel::Cancelled;
 use crate::member::server_name::ServerName;
@@ -48,6 +48,7 @@ pub fn run(
         Err(error) => return refuse(EXIT_USAGE, &error.to_string()),
     };
     name.add_data_dir(&mut given);
+    file_owner::create_files_for_owner_of(&Config::data_dir_of(&given));
     let report = |error: StartError| {
         let code = if matches!(error, StartError::Usage(_)) { EXIT_USAGE } else { EXIT_FAILURE };
         let denied = error.denied_file().map(|text| format!(". {text}")).unwrap_or_default();

@@ -8,6 +8,7 @@ use crate::base::os::open_files::{ConnectionKind, FileBudget};
 use crate::base::urls::Url;
 use crate::base::version::{API_VERSION, VERSION};
 use crate::member::last_check::check_and_repair;
+use crate::member::root_password;
 use crate::member::start_error::StartError;
 use crate::net::connections::accept::LimitedListener;
 use crate::net::connections::listeners::Port;
@@ -107,9 +108,17 @@ async fn report_missing_members(member: Arc<Shared>) {
 
 impl Running {
     /// Publishes this member's name and addresses through the log, and waits until it has caught up
-    /// with a leader. Returns false if it was cancelled before.
-    pub(super) async fn join(&self, loss: &Loss, cancelled: impl Fn() -> bool) -> bool {
-        let mut joining = std::pin::pin!(self.publish_and_catch_up());
+    /// with a leader, and a pending root password applies. Returns false if it was cancelled before.
+    pub(super) async fn join(
+        &self,
+        loss: &Loss,
+        password: Option<String>,
+        cancelled: impl Fn() -> bool,
+    ) -> bool {
+        let mut joining = std::pin::pin!(async {
+            self.publish_and_catch_up().await;
+            root_password::apply(&self.service, password).await;
+        });
         let mut complained = Instant::now();
         while !cancelled() {
             if complained.elapsed() >= JOIN_WARNING_INTERVAL {

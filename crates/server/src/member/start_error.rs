@@ -76,6 +76,13 @@ pub enum StartError {
         /// The contents.
         found: Foreign,
     },
+    /// etcd's data in the data directory cannot be taken over.
+    Takeover {
+        /// The directory's path.
+        path: PathBuf,
+        /// The error.
+        error: io::Error,
+    },
     /// The limit of open files is too low.
     OpenFiles(TooFewFiles),
     /// The system gives no thread, or no random bytes.
@@ -93,6 +100,7 @@ impl StartError {
         match self {
             StartError::DataDir { path, .. }
             | StartError::Storage { path, .. }
+            | StartError::Takeover { path, .. }
             | StartError::DamagedAlone { path, .. } => describe_denied(path),
             _ => None,
         }
@@ -198,13 +206,17 @@ impl fmt::Display for StartError {
             ),
             StartError::NotOurs { path, found: Foreign::Etcd } => write!(
                 f,
-                "data directory {} belongs to an etcd member: use a different --data-dir. To move \
-                 the data there, start with --follow and the client URLs of the running etcd, or \
-                 run `raft-kv snapshot restore` on a snapshot of etcd. Do not \
-                 migrate with `etcdctl make-mirror`: it lowers the revision and drops leases, so \
-                 watchers silently miss changes",
+                "data directory {} belongs to an etcd member. If that was its cluster's only one, \
+                 stop it and add --import-etcd-data (ETCD_IMPORT_ETCD_DATA=true) to take its data \
+                 over. Otherwise use a different --data-dir, and start with --follow and the client \
+                 URLs of the running etcd, or run `raft-kv snapshot restore` on a snapshot of etcd. \
+                 Do not migrate with `etcdctl make-mirror`: it lowers the revision and drops leases, \
+                 so watchers silently miss changes",
                 path.display()
             ),
+            StartError::Takeover { path, error } => {
+                write!(f, "cannot take over etcd's data in {}: {error}", path.display())
+            }
             StartError::OpenFiles(TooFewFiles { limit, needed }) => write!(
                 f,
                 "the limit on open files is {limit}, but this member needs at least {needed}: \

@@ -3,15 +3,15 @@
 use crate::base::metrics::Metrics;
 use crate::base::version::Build;
 use crate::datadir::facts::DirectoryFacts;
-use crate::datadir::foreign_files;
 use crate::datadir::layout::{DataDir, has_log};
+use crate::datadir::{etcd_files, foreign_files};
 use crate::member::cancel::Cancelled;
 use crate::member::execution::{Execution, lock};
 use crate::member::open_data::open_data;
 use crate::member::plan::{Plan, plan};
 use crate::member::running::{Loss, Running};
 use crate::member::start_error::StartError;
-use crate::member::{moving, threads};
+use crate::member::{moving, root_password, threads};
 use crate::net::addresses::PeerAddresses;
 use crate::net::key_material::KeyMaterial;
 use crate::node::exit::{Exit, Halt};
@@ -48,6 +48,7 @@ impl Planned {
     /// Reads the data directory and the key files, and decides. Logs nothing.
     pub(super) fn new(config: Config) -> Result<Planned, StartError> {
         let at = StartError::at(&config.data_dir);
+        etcd_files::settle(&DataDir::new(&config.data_dir)).map_err(at)?;
         // A restore may have crashed after the moment at which its files appeared.
         whole_files::complete(&DataDir::new(&config.data_dir).files).map_err(at)?;
         let dir = DataDir::locate(&config.data_dir).map_err(at)?;
@@ -90,10 +91,18 @@ impl Planned {
         let mut addresses = PeerAddresses::default();
         addresses.dialer.tls.clone_from(&keys.peer_tls);
         plan.hints.into_iter().for_each(|(member, url)| addresses.hint(member, [url]));
-        let mut execution =
-            Execution { config: &config, dir: &dir, keys: &keys, addresses, locked, cancelled };
+        let mut execution = Execution {
+            config: &config,
+            dir: &dir,
+            keys: &keys,
+            addresses,
+            locked,
+            cancelled,
+            protects: false,
+        };
         let (cluster, sockets) = execution.run(action)?;
         let locked = execution.prepare_directory(plan.sets_aside)?;
+        let password = root_password::pending(&config, &dir)?;
         // From here on the log holds the lock, and releases it when the member stops.
         let Execution { addresses, .. } = { execution };
         let (disk, metrics) = (locked.disk().clone(), Arc::new(Metrics::new()));
@@ -116,7 +125,7 @@ impl Planned {
         let new_urls = moving::changed_urls(&setup, started.is_new);
         let running = threads::start(setup, started, sockets)?;
         moving::spawn(&running, new_urls);
-        wait_until_ready(running, &loss, cancelled)
+        wait_until_ready(running, &loss, password, cancelled)
     }
 }
 
@@ -124,12 +133,13 @@ impl Planned {
 fn wait_until_ready(
     running: Running,
     loss: &Loss,
+    password: Option<String>,
     cancelled: Cancelled<'_>,
 ) -> Result<Running, StartError> {
     let is_removed = running.service.lifecycle.removed();
     if !tasks::block_on(
         &running.control,
-        running.join(loss, || cancelled() || *is_removed.borrow()),
+        running.join(loss, password, || cancelled() || *is_removed.borrow()),
     ) {
         let removed = StartError::Removed(running.service.config.data_dir.clone());
         running.stop().free_later();

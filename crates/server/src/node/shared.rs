@@ -107,6 +107,11 @@ impl Needs {
 }
 
 impl Shared {
+    /// Returns whether the flags ask for a root password, but authentication is off.
+    pub fn ignores_root_password(&self) -> bool {
+        self.config.auth.root_password.is_some() && !self.published.load().cluster.auth.is_enabled()
+    }
+
     /// Makes the header of a response at `revision`.
     pub fn header(&self, revision: Revision) -> ResponseHeader {
         ResponseHeader { revision: revision.0, ..self.header_without_revision() }

@@ -1,8 +1,11 @@
 //! The flags of authentication.
 
 use crate::base::key_files::jwt_keys::JwtSettings;
+use crate::base::limits::PASSWORD_BYTES_MAX;
 use crate::settings::flags::Flags;
+use crate::settings::follow::first_line;
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// The lifetime of a token unless a flag sets one, as in etcd.
@@ -32,6 +35,36 @@ pub struct AuthSettings {
     pub bcrypt_cost: u32,
     /// Whether the common name of a client's certificate is a user name.
     pub uses_certificates: bool,
+    /// The password of root in a new cluster.
+    pub root_password: Option<RootPassword>,
+}
+
+/// The source of root's first password. Only a start that applies the password reads it.
+#[derive(Clone, Debug)]
+pub enum RootPassword {
+    /// `--root-password`.
+    Text(String),
+    /// `--root-password-file`, which takes precedence, as in Bitnami's image of etcd.
+    File(PathBuf),
+}
+
+impl RootPassword {
+    /// Returns the password.
+    ///
+    /// # Errors
+    /// When its file cannot be read, or it is too long.
+    pub fn read(&self) -> Result<String, String> {
+        let password = match self {
+            RootPassword::Text(text) => text.clone(),
+            RootPassword::File(path) => first_line("root-password-file", path)?,
+        };
+        if password.len() > PASSWORD_BYTES_MAX {
+            return Err(format!(
+                "the root password exceeds {PASSWORD_BYTES_MAX} bytes; shorten it"
+            ));
+        }
+        Ok(password)
+    }
 }
 
 impl AuthSettings {
@@ -58,6 +91,11 @@ impl AuthSettings {
             ttl: if ttl.is_zero() { DEFAULT_TTL } else { ttl },
             bcrypt_cost: valid_cost.unwrap_or(DEFAULT_COST),
             uses_certificates: given.is_on("client-cert-auth"),
+            root_password: match (given.value("root-password"), given.value("root-password-file")) {
+                ("", "") => None,
+                (text, "") => Some(RootPassword::Text(text.to_owned())),
+                (_, path) => Some(RootPassword::File(path.into())),
+            },
         })
     }
 }

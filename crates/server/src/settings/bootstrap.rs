@@ -31,6 +31,8 @@ pub struct Bootstrap {
     pub forces_new_cluster: bool,
     /// `--repeat-force-new-cluster`.
     pub repeats_forcing: bool,
+    /// `--import-etcd-data`.
+    pub imports_etcd_data: bool,
     /// `--wait-for-founders`, which applies until the cluster has had a leader.
     pub waits_for_founders: bool,
 }
@@ -70,6 +72,12 @@ impl Bootstrap {
                 .and_then(|()| founders(given, name))
                 .map(Source::Flags),
         };
+        let imports_etcd_data = given.is_on("import-etcd-data");
+        if imports_etcd_data && !given.value("follow").is_empty() {
+            return Err(ConfigError::Conflict(
+                "--import-etcd-data and --follow exclude each other; remove one".to_owned(),
+            ));
+        }
         let flag = given.given("initial-advertise-peer-urls");
         Ok(Bootstrap {
             source,
@@ -79,6 +87,7 @@ impl Bootstrap {
             is_advertised: flag.is_some_and(|urls| !urls.is_empty()),
             forces_new_cluster: given.is_on("force-new-cluster"),
             repeats_forcing: given.is_on("repeat-force-new-cluster"),
+            imports_etcd_data,
             waits_for_founders: given.is_on("wait-for-founders"),
         })
     }

@@ -7,7 +7,10 @@ use std::fmt::Write as _;
 const GROUPS: &[(&str, &str)] = &[
     ("Member", "name data-dir config-file"),
     ("Addresses", "listen-* advertise-client-urls initial-advertise-peer-urls"),
-    ("Founding and joining a cluster", "initial-cluster* join replace wait-for-founders"),
+    (
+        "Founding and joining a cluster",
+        "initial-cluster* join replace wait-for-founders import-etcd-data",
+    ),
     (
         "Changing and upgrading a cluster",
         "force-new-cluster repeat-force-new-cluster strict-reconfig-check max-learners hold-upgrade",
@@ -17,7 +20,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("TLS for clients", "cert-file key-file trusted-ca-file client-* auto-tls"),
     ("TLS between members", "peer-*"),
     ("TLS on all ports", "self-signed-cert-validity cipher-suites tls-*"),
-    ("Authentication", "auth-* bcrypt-cost"),
+    ("Authentication", "auth-* bcrypt-cost root-password*"),
     ("Logs and metrics", "log-* warning-* audit-* metrics"),
     ("Console and JSON gateway", "enable-grpc-gateway enable-ui cors host-whitelist"),
     (

@@ -180,6 +180,14 @@ pub static FLAGS: &[Flag] = &[
     .of(ValueType::Switch)
     .own(),
     served(
+        "import-etcd-data",
+        "false",
+        "take over the data directory of a stopped etcd that was its cluster's only member; has no \
+         effect on any other directory",
+    )
+    .of(ValueType::Switch)
+    .own(),
+    served(
         "force-new-cluster",
         "false",
         "keep the data and remove all other members from the cluster; see `raft-kv recover`",
@@ -416,6 +424,13 @@ pub static FLAGS: &[Flag] = &[
         .of(ValueType::Seconds),
     served("bcrypt-cost", "10", "cost of hashing a new password, from 4 to 31")
         .of(ValueType::Unsigned),
+    served(
+        "root-password",
+        "",
+        "enable authentication with this password for the user root, if this start founds the \
+         cluster or takes over etcd's data",
+    ).own(),
+    served("root-password-file", "", "file whose first line is the value of --root-password").own(),
     served("log-level", "info", "minimum log level: debug, info, warn or error"),
     served("log-format", "text", "log format: text (or console), or json"),
     served(

@@ -103,6 +103,11 @@ pub fn follow_config(
 /// # Errors
 /// When it cannot be read, or that line is empty.
 pub fn read_password(file: &Path) -> Result<String, String> {
+    first_line("follow-password-file", file)
+}
+
+/// Does the same for the file of any flag.
+pub(super) fn first_line(flag: &str, file: &Path) -> Result<String, String> {
     let why = match std::fs::read_to_string(file) {
         Ok(text) => match text.trim_start_matches('\u{feff}').lines().next() {
             Some(line) if !line.is_empty() => return Ok(line.to_owned()),
@@ -110,5 +115,5 @@ pub fn read_password(file: &Path) -> Result<String, String> {
         },
         Err(error) => error.to_string(),
     };
-    Err(format!("cannot use --follow-password-file {}: {why}", file.display()))
+    Err(format!("cannot use --{flag} {}: {why}", file.display()))
 }

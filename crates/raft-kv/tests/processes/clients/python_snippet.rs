@@ -1,10 +1,11 @@
-//! Runs the Python snippet of docs/clients.md as it is written.
+//! Runs the Python snippets of docs/clients.md as they are written.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind};
+use crate::support::command::{BINARY, Run as _, isolated};
 
 const PAGE: &str = include_str!("../../../../../docs/clients.md");
 
@@ -40,4 +41,18 @@ fn python_lines_write_and_read() {
         let output = Command::new(python).args(["-c", &lines]).output().unwrap();
         assert_eq!(String::from_utf8_lossy(&output.stdout), "hello\n", "{output:?}");
     });
+}
+
+#[test]
+#[ignore = "needs Python"]
+fn recipe_for_tests_starts_a_member_that_serves_at_once() {
+    let (_, recipe) =
+        between("## A member for your tests", "\n```\n").split_once("```python\n").unwrap();
+    let folder = Path::new(BINARY).parent().unwrap().display();
+    let put = "raft-kv --endpoints=$ETCD_ENDPOINT put key value";
+    let output = isolated("python3")
+        .env("PATH", format!("{folder}:{}", std::env::var("PATH").unwrap()))
+        .args(["-c", recipe, "sh", "-c", put])
+        .succeeds();
+    assert_eq!(output, "OK\n");
 }

@@ -1,5 +1,6 @@
 //! Operating system facilities. Code that differs between platforms belongs here.
 
+pub mod file_owner;
 pub mod freed_memory;
 pub mod huge_pages;
 pub mod memory;

@@ -1,7 +1,6 @@
 //! The plan for every combination of a data directory and flags.
 
 use super::*;
-use crate::datadir::foreign_files::Foreign;
 use crate::settings::flags::{self, Invocation};
 use std::collections::BTreeSet;
 
@@ -92,6 +91,7 @@ fn decision(config: &Config, facts: DirectoryFacts) -> String {
         Ok(Action::Register(_)) => "register",
         Ok(Action::Join(Joining { owner: None, .. })) => "join",
         Ok(Action::Join(_)) => "ask",
+        Ok(Action::TakeOver) => "import",
         Ok(Action::Resume(_)) => "resume",
         Ok(Action::Force(_) | Action::ForceRestored(_)) => "force",
         Err(StartError::Usage(_)) => "USAGE",

@@ -256,7 +256,13 @@ mod tests {
         }
         let (tokens, ttl) = (crate::settings::auth::TokenKind::Simple, Duration::from_secs(100));
         let member = Identifier::new(
-            AuthSettings { tokens, ttl, bcrypt_cost: 4, uses_certificates: false },
+            AuthSettings {
+                root_password: None,
+                tokens,
+                ttl,
+                bcrypt_cost: 4,
+                uses_certificates: false,
+            },
             TokenKeys::Simple,
         );
         let token = SimpleToken { name: b"root".to_vec(), revision: 3, issued: 0 };

@@ -1,0 +1,87 @@
+//! Enables authentication with `--root-password`, before a new cluster serves its first client.
+//!
+//! A founder and a takeover leave the file [`UNPROTECTED`], so that a start which is interrupted
+//! before the change is committed does not leave the cluster open. Later starts ignore the flag.
+
+use crate::datadir::layout::DataDir;
+use crate::datadir::text_files::{UNPROTECTED, set_unprotected};
+use crate::member::start_error::StartError;
+use crate::node::exit::Exit;
+use crate::node::shared::Shared;
+use crate::node::threads::pending_requests;
+use crate::rpc::auth::simple_token::SimpleToken;
+use crate::settings::{Config, ConfigError};
+use replica::{Input, Proposal, Reply, RequestKind};
+use std::time::Duration;
+use tracing::{info, warn};
+use wire::log::AuthChange;
+use wire::log::auth_change::Action;
+
+const ROOT: &str = "root";
+/// The pause between two attempts, while the cluster has no leader or is at its first feature level.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// Returns the password, if the flags have one.
+pub(super) fn read(config: &Config) -> Result<Option<String>, StartError> {
+    let password = config.auth.root_password.as_ref().map(|it| it.read()).transpose();
+    password.map_err(|why| StartError::Config(ConfigError::Conflict(why)))
+}
+
+/// Returns the password if this start must apply it.
+pub(super) fn pending(config: &Config, dir: &DataDir) -> Result<Option<String>, StartError> {
+    if dir.files.join(UNPROTECTED).exists() { read(config) } else { Ok(None) }
+}
+
+/// Returns once authentication is enabled, or at once without a `pending` password.
+pub(super) async fn apply(service: &Shared, pending: Option<String>) {
+    let is_enabled = || service.published.load().cluster.auth.is_enabled();
+    while let Some(password) = pending.as_ref().filter(|_| !is_enabled()) {
+        let level = service.published.load().cluster.feature_level;
+        if level >= RequestKind::AuthChange.level() {
+            propose_changes(service, password).await;
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    if pending.is_some() {
+        info!("authentication is enabled");
+    } else if service.ignores_root_password() {
+        warn!(
+            "ignoring --root-password, which applies only when a cluster is founded or taken over; \
+             authentication is off until you add the user root and run `raft-kv auth enable`"
+        );
+    }
+    if let Err(error) = set_unprotected(&service.setup.dir.files, false) {
+        warn!(%error, "cannot remove the file {UNPROTECTED}");
+    }
+}
+
+/// Proposes each step. Other founders do the same, so a step may be refused as done.
+async fn propose_changes(service: &Shared, password: &str) {
+    let hash =
+        service.access.passwords().hash(password.to_owned(), service.config.auth.bcrypt_cost);
+    let Ok(hash) = hash.await else { return };
+    let Some(token_key) = SimpleToken::new_key() else {
+        return service.setup.halt.report(Exit::NoTokenKey);
+    };
+    for (action, secret) in [
+        (Action::AddUser, hash.clone()),
+        (Action::ChangePassword, hash),
+        (Action::AddRole, Default::default()),
+        (Action::GrantRole, Default::default()),
+        (Action::Enable, token_key),
+    ] {
+        let cluster = service.published.load().cluster.clone();
+        if cluster.auth.is_enabled() {
+            return;
+        }
+        let (user, role) = (ROOT.to_owned(), ROOT.to_owned());
+        let change = AuthChange { action: action.into(), user, role, secret, ..Default::default() };
+        let proposal = Proposal::of_member(cluster.feature_level, RequestKind::AuthChange, &change);
+        let propose = |request| Input::Propose { request, proposal };
+        let reply = pending_requests::submit_and_wait(propose).await;
+        // Otherwise an earlier password of root could remain.
+        if action == Action::ChangePassword && reply != Reply::Recorded {
+            return;
+        }
+    }
+}

@@ -1,0 +1,151 @@
+use super::*;
+use crate::{EtcdState, HashCheck};
+use prost::encoding::{bytes, uint64};
+use store::{Command, LeaseGrant, LeaseId, Put};
+
+const APPLIED: u64 = 10;
+const IDS: EtcdIds = EtcdIds { member: 5, cluster: 6 };
+
+fn number(field: u32, value: u64) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    uint64::encode(field, &value, &mut encoded);
+    encoded
+}
+
+fn nested(field: u32, parts: &[Vec<u8>]) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    bytes::encode(field, &parts.concat(), &mut encoded);
+    encoded
+}
+
+fn text(field: u32, text: &str) -> Vec<u8> {
+    nested(field, &[text.into()])
+}
+
+fn put(value: &str) -> Vec<u8> {
+    nested(4, &[text(1, "key"), text(2, value)])
+}
+
+fn grant(id: u64) -> Vec<u8> {
+    nested(8, &[number(1, 60), number(2, id)])
+}
+
+fn revoke(id: u64) -> Vec<u8> {
+    nested(9, &[number(1, id)])
+}
+
+fn entry(index: u64, kind: u64, data: Vec<u8>) -> Vec<u8> {
+    [number(1, kind), number(3, index), nested(4, &[data])].concat()
+}
+
+/// Returns a segment that continues a checksum, without the zeros of its preallocation.
+fn segment(crc: &mut u32, entries: &[Vec<u8>]) -> Vec<u8> {
+    let head = [(4, Vec::new()), (1, IDS.encode_to_vec())];
+    let mut segment = Vec::new();
+    for (kind, data) in head.into_iter().chain(entries.iter().map(|it| (2, it.clone()))) {
+        *crc = crc32c::crc32c_append(*crc, &data);
+        let record = [number(1, kind), number(2, u64::from(*crc)), nested(3, &[data])].concat();
+        let padding = record.len().next_multiple_of(8) - record.len();
+        let mark = if padding == 0 { 0 } else { (0x80 | padding) << 56 };
+        segment.extend((record.len() | mark).to_le_bytes());
+        segment.extend(record.into_iter().chain(vec![0; padding]));
+    }
+    segment
+}
+
+/// Returns a database with the key `key`, and the lease 7.
+fn contents() -> Contents {
+    let mut store = Store::new();
+    store.apply(&Command::Put(Put { key: "key".into(), ..Put::default() })).unwrap();
+    store.apply(&Command::LeaseGrant(LeaseGrant { id: LeaseId(7), ttl: 60 })).unwrap();
+    let file =
+        crate::Encoder::with_page_size(store.as_view(), &Default::default(), 512).into_bytes();
+    let loaded = crate::load(&file, HashCheck::Required, &Default::default(), &mut |_, _| ());
+    let etcd = EtcdState { applied: APPLIED, members: [IDS.member].into(), ..Default::default() };
+    Contents { etcd, ..loaded.unwrap() }
+}
+
+fn verdict(contents: &Contents, segments: &[Vec<u8>]) -> String {
+    let mut log = EtcdLog::after(APPLIED);
+    let read = (1..).zip(segments).try_for_each(|(count, segment)| {
+        log.read_segment(&segment[..], segment.len() as u64, count == segments.len())
+    });
+    match read.and_then(|()| check_takeover(contents, &log)) {
+        Ok(ids) => format!("{}", ids == IDS),
+        Err(error) => format!("{error:?}"),
+    }
+}
+
+#[test]
+fn later_entries_must_change_nothing() {
+    let compare_and_put = |version| {
+        let compare = nested(1, &[text(3, "key"), number(4, version)]);
+        nested(6, &[compare, nested(2, &[nested(2, &[text(1, "key")])])])
+    };
+    for (requests, expected) in [
+        (vec![], "true"),
+        (vec![vec![], [number(1, 9), text(2, "PUT"), text(4, "v2")].concat()], "true"),
+        (vec![[nested(100, &[number(1, 9)]), put("new")].concat()], "Lagging"),
+        (vec![nested(4, &[text(1, "key"), number(3, 99)])], "true"),
+        (vec![nested(5, &[text(1, "absent")])], "true"),
+        (vec![nested(5, &[text(1, "key")])], "Lagging"),
+        (vec![compare_and_put(2)], "true"),
+        (vec![compare_and_put(1)], "Lagging"),
+        (vec![grant(7), grant(8), revoke(8), revoke(9)], "true"),
+        (vec![grant(8)], "Lagging"),
+        (vec![revoke(7)], "Lagging"),
+        (vec![nested(7, &[number(1, 99)])], "true"),
+        (vec![nested(7, &[number(1, 2)])], "Lagging"),
+        (vec![nested(1000, &[]), nested(1012, &[]), nested(1011, &[])], "true"),
+        (vec![nested(1000, &[])], "Lagging"),
+        (vec![nested(1103, &[text(1, "root")])], "Lagging"),
+        (vec![number(4, 1)], "CorruptLog"),
+    ] {
+        let all = [put("applied")].into_iter().chain(requests.clone());
+        let entries = Vec::from_iter((APPLIED..).zip(all).map(|(index, it)| entry(index, 0, it)));
+        assert_eq!(verdict(&contents(), &[segment(&mut 0, &entries)]), expected, "{requests:?}");
+    }
+}
+
+#[test]
+fn members_come_from_the_database_and_the_log() {
+    let change = |kind, id| entry(APPLIED + 1, 1, [number(2, kind), number(3, id)].concat());
+    for (members, entries, expected) in [
+        (vec![], vec![change(0, IDS.member)], "true"),
+        (vec![IDS.member], vec![change(3, 9)], "SeveralMembers(2)"),
+        (vec![IDS.member, 9], vec![change(1, 9)], "true"),
+        (vec![8, 9], vec![], "SeveralMembers(3)"),
+    ] {
+        let mut contents = contents();
+        contents.etcd.members = members.into_iter().collect();
+        assert_eq!(verdict(&contents, &[segment(&mut 0, &entries)]), expected);
+    }
+}
+
+#[test]
+fn log_may_be_torn_or_rewritten_but_not_corrupt_or_incomplete() {
+    let (contents, crc) = (contents(), &mut 77);
+    let first = segment(crc, &[entry(APPLIED, 0, put("applied"))]);
+    let second = segment(crc, &[entry(APPLIED + 1, 0, put(&"x".repeat(2000)))]);
+    let replacing = segment(crc, &[entry(APPLIED + 1, 0, Vec::new())]);
+    let after_gap = segment(crc, &[entry(APPLIED + 3, 0, Vec::new())]);
+    let changed = |range: std::ops::Range<usize>, byte| {
+        let mut changed = second.clone();
+        changed[range].fill(byte);
+        changed
+    };
+    for (more, expected) in [
+        (vec![second.clone()], "Lagging"),
+        (vec![second.clone(), replacing.clone()], "true"),
+        (vec![changed(512..1024, 0)], "true"),
+        (vec![second[..1000].to_vec()], "true"),
+        (vec![changed(600..601, 0)], "CorruptLog"),
+        (vec![changed(512..1024, 0), replacing.clone()], "CorruptLog"),
+        (vec![replacing.clone()], "CorruptLog"),
+        (vec![second.clone(), replacing, after_gap], "LogTooShort"),
+    ] {
+        let segments = Vec::from_iter([first.clone()].into_iter().chain(more));
+        assert_eq!(verdict(&contents, &segments), expected, "{} segments", segments.len());
+    }
+    assert_eq!(verdict(&contents, &[vec![0; 64]]), "CorruptLog");
+}
