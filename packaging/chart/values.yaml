@@ -14,8 +14,10 @@ image:
 
 # Number of members. Three tolerate the loss of one, and five the loss of two.
 replicas: 3
-# An upgrade lowers `replicas` only to this number. Run `raft-kv member remove` first.
+# An upgrade lowers `replicas` only to this number. Each member also needs `raft-kv member remove`.
 confirmScaleDownTo: 0
+# The upgrade to this revision of the release may cost the quorum. Others are refused if they would.
+skipQuorumCheckInRevision: 0
 # If false, members only ever join an existing cluster. Tools that render the chart without access
 # to the Kubernetes API must set it to false after the first install.
 allowFounding: true
@@ -45,6 +47,10 @@ tls:
     # Once authentication is enabled, members can join only with peer TLS.
     secretName: ""
 
+auth:
+  # Secret whose key `password` enables authentication in a new cluster, as the password of root.
+  rootSecretName: ""
+
 backup:
   # s3://bucket/prefix?region=..., or file:///backup/NAME with `claimName`. Empty turns backup off.
   url: ""
@@ -60,7 +66,7 @@ backup:
   # Existing ReadWriteMany PersistentVolumeClaim, which is mounted at /backup.
   claimName: ""
 
-# Makes `helm install` restore backup.url instead of founding an empty cluster.
+# Makes `helm install` restore backup.url, or a snapshot, instead of founding an empty cluster.
 restore:
   enabled: false
   # Folder of the archive; required if it has several.
@@ -68,6 +74,9 @@ restore:
   # A time in RFC 3339, or a revision. With neither, the newest state is restored.
   toTime: ""
   toRevision: ""
+  # Existing PersistentVolumeClaim, and the path in it of a snapshot of etcd or Raft-KV.
+  snapshotClaimName: ""
+  snapshotPath: ""
 
 # Objects for the Prometheus Operator, whose custom resources must be installed.
 monitoring:

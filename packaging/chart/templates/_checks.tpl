@@ -14,8 +14,18 @@
 {{- if and $backup.keySecretName (not $backup.url) }}
   {{- fail "backup.keySecretName has no effect without an archive; set backup.url" }}
 {{- end }}
-{{- if and .Values.restore.enabled (not $backup.url) }}
-  {{- fail "restore.enabled needs an archive; set backup.url" }}
+{{- $restore := .Values.restore }}
+{{- if ne (empty $restore.snapshotClaimName) (empty $restore.snapshotPath) }}
+  {{- fail "restore.snapshotClaimName and restore.snapshotPath need each other; set both or neither" }}
+{{- end }}
+{{- if and $restore.snapshotPath (or $restore.history $restore.toTime $restore.toRevision) }}
+  {{- fail "restore.history, toTime and toRevision apply only to an archive; remove them, or restore.snapshotPath" }}
+{{- end }}
+{{- if and $restore.snapshotPath .Release.IsInstall (not $restore.enabled) (include "raft-kv.founders" .) }}
+  {{- fail "the cluster would start empty instead of from restore.snapshotPath; set restore.enabled=true" }}
+{{- end }}
+{{- if and $restore.enabled (not $backup.url) (not $restore.snapshotPath) }}
+  {{- fail "restore.enabled needs an archive or a snapshot; set backup.url or restore.snapshotPath" }}
 {{- end }}
 {{- if and .Values.restore.toTime .Values.restore.toRevision }}
   {{- fail "restore.toTime and restore.toRevision exclude each other; set one" }}
@@ -44,7 +54,7 @@
 {{- if and $claims .Values.restore.enabled }}
   {{- fail (printf "cannot restore beside the volumes of an earlier cluster: %s. Delete these PersistentVolumeClaims, or restore under another release name" $claims) }}
 {{- else if and $claims (include "raft-kv.founders" .) }}
-  {{- fail (printf "cannot found a cluster beside existing volumes: %s. To use their data, set allowFounding=false. To start empty, delete these PersistentVolumeClaims" $claims) }}
+  {{- fail (printf "cannot found a cluster beside existing volumes: %s. To start empty, or if no member ever became ready, delete these PersistentVolumeClaims. To use their data, set allowFounding=false" $claims) }}
 {{- else if and (include "raft-kv.isFounded" .) (not $claims) (not .Values.restore.enabled) }}
   {{- fail (printf "a cluster was founded under this name, and its volumes are gone. To restore a backup, set restore.enabled=true. To start empty, run: kubectl delete configmap --namespace %s %s-founded" .Release.Namespace $name) }}
 {{- end }}
@@ -54,9 +64,36 @@
 {{- if .Values.restore.enabled }}
   {{- fail "only `helm install` can restore; set restore.enabled=false" }}
 {{- end }}
+{{- $name := include "raft-kv.name" . }}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- $replicas := int .Values.replicas }}
-{{- $current := int (dig "spec" "replicas" 0 (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "raft-kv.name" .))) }}
+{{- $current := int (dig "spec" "replicas" 0 $set) }}
+{{- /* The ready pods that stay, and those that go. One that goes and is not ready counts as removed. */}}
+{{- $staying := 0 }}
+{{- $going := 0 }}
+{{- range $ordinal := until $current }}
+  {{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name $ordinal) }}
+  {{- range dig "status" "conditions" list $pod }}
+    {{- if and (eq .type "Ready") (eq .status "True") (not $pod.metadata.deletionTimestamp) }}
+      {{- if lt $ordinal $replicas }}{{ $staying = add1 $staying }}{{ else }}{{ $going = add1 $going }}{{ end }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- $ready := add $staying $going }}
+{{- if and (lt $replicas $current) (not $ready) (include "raft-kv.founders" .) }}
+  {{- fail (printf "the install has not completed, and its pods wait for %d members. To have fewer, run `helm uninstall`, delete the PersistentVolumeClaims data-%s-*, and install again" $current $name) }}
+{{- end }}
+{{- $members := add (min $replicas $current) $going }}
+{{- $quorum := add1 (div $members 2) }}
+{{- /* A rolling update ignores the disruption budget. One under way replaces its failed pod first. */}}
+{{- $isChanged := ne (dig "metadata" "annotations" "raft-kv/pod-checksum" "" $set) (include "raft-kv.memberPod" . | sha256sum) }}
+{{- $isUnderWay := ne (dig "status" "currentRevision" "" $set) (dig "status" "updateRevision" "" $set) }}
+{{- $restarting := ternary 1 0 (and $isChanged (not $isUnderWay) (gt $members 2)) }}
 {{- if and (lt $replicas $current) (ne $replicas (int .Values.confirmScaleDownTo)) }}
-  {{- fail (printf "lowering replicas from %d to %d can cost the quorum, because stopped members still count. Run `raft-kv member remove` for each pod numbered %d or higher, then set confirmScaleDownTo=%d" $current $replicas $replicas $replicas) }}
+  {{- fail (printf "lowering replicas from %d to %d leaves members that still count for the quorum, until you run `raft-kv member remove` for each pod numbered %d or higher. See docs/helm.md, then set confirmScaleDownTo=%d" $current $replicas $replicas $replicas) }}
+{{- end }}
+{{- if and (ge $ready $quorum) (lt (sub $staying $restarting) $quorum) (ne .Release.Revision (int .Values.skipQuorumCheckInRevision)) }}
+  {{- $advice := ternary "Lower replicas in smaller steps and with no other change, or run `raft-kv member remove` first" "Repair the member that is not ready first" (gt $going 0) }}
+  {{- fail (printf "this upgrade would cost the quorum: %d of %d members are ready, and it stops %d. %s. To accept an outage, as for a repair, set skipQuorumCheckInRevision=%d" $ready $members (add $going $restarting) $advice .Release.Revision) }}
 {{- end }}
 {{- end }}

@@ -4,6 +4,7 @@ upgrade, so all have the same data. An init container would run again at each re
 */}}
 {{- if .Values.restore.enabled }}
 {{- $name := include "raft-kv.name" . }}
+{{- $snapshot := .Values.restore.snapshotPath }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -37,11 +38,17 @@ spec:
         - name: restore
           {{- include "raft-kv.container" . | nindent 10 }}
           args:
+            {{- if $snapshot }}
+            - snapshot
+            - restore
+            - {{ printf "/snapshot/%s" $snapshot | quote }}
+            {{- else }}
             - backup
             - restore
             - {{ printf "--backup-url=%s" .Values.backup.url | quote }}
             {{- if .Values.backup.keySecretName }}
             - --backup-key-file=/backup-key/backup.key
+            {{- end }}
             {{- end }}
             - --data-dir=/var/lib/raft-kv/data
             - --name={{ $name }}-0
@@ -67,6 +74,9 @@ spec:
             {{- if .Values.backup.claimName }}
             - {name: backup, mountPath: /backup, readOnly: true}
             {{- end }}
+            {{- if $snapshot }}
+            - {name: snapshot, mountPath: /snapshot, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -79,6 +89,10 @@ spec:
         {{- end }}
         {{- with .Values.backup.claimName }}
         - name: backup
+          persistentVolumeClaim: {claimName: {{ quote . }}}
+        {{- end }}
+        {{- with .Values.restore.snapshotClaimName }}
+        - name: snapshot
           persistentVolumeClaim: {claimName: {{ quote . }}}
         {{- end }}
         {{- with .Values.extraVolumes }}

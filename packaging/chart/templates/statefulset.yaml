@@ -1,22 +1,14 @@
 {{- include "raft-kv.checkValues" . }}
 {{- include (ternary "raft-kv.checkInstall" "raft-kv.checkUpgrade" .Release.IsInstall) . }}
 {{- $name := include "raft-kv.name" . }}
-{{- $tls := .Values.tls }}
-{{- /* `helm upgrade --reuse-values` lacks the defaults that the installed chart did not have. */}}
-{{- $minReady := int (ternary .Values.minReadySeconds 35 (hasKey .Values "minReadySeconds")) }}
-{{- $preStop := int (ternary .Values.preStopSeconds 5 (hasKey .Values "preStopSeconds")) }}
-{{- if semverCompare "<1.30.0-0" .Capabilities.KubeVersion.Version }}
-  {{- /* These releases lack the sleep action, and the image has no program for it. */}}
-  {{- $preStop = 0 }}
-{{- else if semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version }}
-  {{- /* These ignore minReadySeconds with the policy Parallel, so the next member waits itself. */}}
-  {{- $preStop = max $preStop $minReady }}
-{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- include "raft-kv.labels" . | nindent 4 }}
+  annotations:
+    # Tells the next upgrade whether it restarts the members.
+    raft-kv/pod-checksum: {{ include "raft-kv.memberPod" . | sha256sum | quote }}
 spec:
   replicas: {{ if .Values.restore.enabled }}0{{ else }}{{ int .Values.replicas }}{{ end }}
   serviceName: {{ $name }}-members
@@ -24,7 +16,7 @@ spec:
   podManagementPolicy: Parallel
   # Two restarted members cannot reach each other while DNS caches their old addresses, although
   # both are ready. Stopping a third one then would cost the quorum.
-  minReadySeconds: {{ $minReady }}
+  minReadySeconds: {{ include "raft-kv.minReadySeconds" . }}
   selector:
     matchLabels: {{- include "raft-kv.memberLabels" . | nindent 6 }}
   volumeClaimTemplates:
@@ -33,155 +25,4 @@ spec:
       metadata:
         name: data
       spec: {{- include "raft-kv.claimSpec" . | nindent 8 }}
-  template:
-    metadata:
-      labels: {{- include "raft-kv.memberLabels" . | nindent 8 }}
-        {{- include "raft-kv.podLabels" . }}
-      {{- with .Values.podAnnotations }}
-      annotations: {{- toYaml . | nindent 8 }}
-      {{- end }}
-    spec:
-      {{- include "raft-kv.pod" . | nindent 6 }}
-      # A stopping member may take a minute to rewrite a missing file.
-      terminationGracePeriodSeconds: {{ add 90 $preStop }}
-      affinity:
-        podAntiAffinity:
-          {{- $members := dict "matchLabels" (include "raft-kv.memberLabels" . | fromYaml) | toJson }}
-          {{- if eq .Values.antiAffinity "required" }}
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector: {{ $members }}
-          {{- end }}
-          preferredDuringSchedulingIgnoredDuringExecution:
-            {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: {{ . }}
-                labelSelector: {{ $members }}
-            {{- end }}
-      {{- with .Values.topologySpreadConstraints }}
-      topologySpreadConstraints: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      containers:
-        - name: member
-          {{- include "raft-kv.container" . | nindent 10 }}
-          args:
-            - server
-            - --name=$(POD_NAME)
-            - --data-dir=/var/lib/raft-kv/data
-            - --listen-client-urls={{ include "raft-kv.clientScheme" . }}://0.0.0.0:2379
-            - --advertise-client-urls={{ include "raft-kv.clientScheme" . }}://$(POD_NAME).{{ include "raft-kv.memberDomain" . }}:2379
-            - --listen-peer-urls={{ include "raft-kv.peerScheme" . }}://0.0.0.0:2380
-            - --initial-advertise-peer-urls={{ include "raft-kv.peerUrl" (list . "$(POD_NAME)") }}
-            - --listen-metrics-urls=http://0.0.0.0:2381
-            {{- if $tls.client.secretName }}
-            - --cert-file=/tls/client/tls.crt
-            - --key-file=/tls/client/tls.key
-            {{- if $tls.client.requireCertificate }}
-            - --trusted-ca-file=/tls/client/ca.crt
-            - --client-cert-auth
-            {{- end }}
-            {{- end }}
-            {{- if $tls.peer.secretName }}
-            - --peer-cert-file=/tls/peer/tls.crt
-            - --peer-key-file=/tls/peer/tls.key
-            - --peer-trusted-ca-file=/tls/peer/ca.crt
-            # Peers are identified by this name, so a client of the same CA cannot act as one. Their
-            # source addresses are not checked, because DNS lags behind a pod's new address.
-            - --peer-cert-allowed-hostname={{ include "raft-kv.joinHost" . }}
-            - --peer-skip-client-san-verification
-            {{- end }}
-            {{- if .Values.backup.url }}
-            - {{ printf "--backup-url=%s" .Values.backup.url | quote }}
-            {{- if .Values.backup.keySecretName }}
-            - --backup-key-file=/backup-key/backup.key
-            {{- end }}
-            - --backup-interval={{ .Values.backup.interval }}
-            - --backup-retention={{ .Values.backup.retention }}
-            {{- /* The default is left out, because older images lack the flag. */}}
-            {{- if gt (int .Values.backup.keep) 1 }}
-            - --backup-keep={{ int .Values.backup.keep }}
-            {{- end }}
-            {{- end }}
-            {{- range .Values.extraArgs }}
-            - {{ quote . }}
-            {{- end }}
-          # These decide between founding and joining; see _founding.tpl in the chart.
-          envFrom:
-            - configMapRef: {name: {{ $name }}-founded, optional: true}
-            - configMapRef: {name: {{ $name }}-start}
-          env:
-            - name: POD_NAME
-              valueFrom:
-                fieldRef: {fieldPath: metadata.name}
-            {{- $hasTmpDir := false }}
-            {{- range .Values.extraEnv }}{{ $hasTmpDir = or $hasTmpDir (eq .name "TMPDIR") }}{{ end }}
-            {{- if not $hasTmpDir }}
-            # For `backup verify`, because /tmp is read-only. An emptyDir would block plain drains.
-            - {name: TMPDIR, value: /var/lib/raft-kv}
-            {{- end }}
-            {{- with include "raft-kv.archiveEnv" . | trim }}
-            {{- nindent 12 . }}
-            {{- end }}
-          ports:
-            - {name: client, containerPort: 2379}
-            - {name: peer, containerPort: 2380}
-            - {name: health, containerPort: 2381}
-          {{- if $preStop }}
-          lifecycle:
-            preStop:
-              sleep: {seconds: {{ $preStop }}}
-          {{- end }}
-          # /livez needs no quorum, so an outage of other members restarts no healthy one.
-          startupProbe:
-            httpGet: {path: /livez, port: health}
-            periodSeconds: 2
-            timeoutSeconds: 2
-            failureThreshold: {{ div .Values.startupTimeoutSeconds 2 }}
-          livenessProbe:
-            httpGet: {path: /livez, port: health}
-            periodSeconds: 10
-            timeoutSeconds: 5
-            failureThreshold: 6
-          readinessProbe:
-            httpGet: {path: /readyz, port: health}
-            periodSeconds: 2
-            timeoutSeconds: 2
-            failureThreshold: 3
-          resources: {{- toYaml .Values.resources | nindent 12 }}
-          volumeMounts:
-            - {name: data, mountPath: /var/lib/raft-kv}
-            {{- range $port := list "client" "peer" }}
-            {{- if (get $tls $port).secretName }}
-            - {name: {{ $port }}-tls, mountPath: /tls/{{ $port }}, readOnly: true}
-            {{- end }}
-            {{- end }}
-            {{- if .Values.backup.keySecretName }}
-            - {name: backup-key, mountPath: /backup-key, readOnly: true}
-            {{- end }}
-            {{- if .Values.backup.claimName }}
-            - {name: backup, mountPath: /backup}
-            {{- end }}
-            {{- with .Values.extraVolumeMounts }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
-      {{- if or $tls.client.secretName $tls.peer.secretName .Values.backup.claimName .Values.backup.keySecretName .Values.extraVolumes }}
-      volumes:
-        {{- range $port := list "client" "peer" }}
-        {{- with (get $tls $port).secretName }}
-        - name: {{ $port }}-tls
-          secret: {secretName: {{ quote . }}, defaultMode: 0440}
-        {{- end }}
-        {{- end }}
-        {{- with .Values.backup.keySecretName }}
-        - name: backup-key
-          secret: {secretName: {{ quote . }}, defaultMode: 0440}
-        {{- end }}
-        {{- with .Values.backup.claimName }}
-        - name: backup
-          persistentVolumeClaim: {claimName: {{ quote . }}}
-        {{- end }}
-        {{- with .Values.extraVolumes }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
-      {{- end }}
+  template: {{- include "raft-kv.memberPod" . | trim | nindent 4 }}
