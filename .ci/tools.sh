@@ -81,6 +81,22 @@ install_prometheus() {
     fi
 }
 
+install_kubelet() {
+    local version=1.34.3 package
+    install_unless 'hash buildah strip ip nft python3 && ls /etc/{protocols,ssl/certs/ca-certificates.crt}' \
+        buildah binutils iproute2 nftables python3 netbase ca-certificates libseccomp2
+    [ "$(target/kubelet/bin/kubeadm version --output=short 2>/dev/null)" = "v$version" ] ||
+        install_from_conda kubelet kubernetes-{server,node,client}="$version" coredns
+    [ ! -e target/kubelet-debian/complete ] || return 0
+    mkdir -p target/kubelet-debian
+    cd target/kubelet-debian
+    # They are only unpacked, because installing containerd would start it.
+    apt-get update -qq
+    apt-get download -qq containerd runc containernetworking-plugins busybox-static
+    for package in *.deb; do dpkg --extract "$package" .; done
+    touch complete
+}
+
 install_helm() {
     local version=4.2.0
     [[ "$(target/helm/bin/helm version --short 2>/dev/null)" == "v$version"* ]] ||

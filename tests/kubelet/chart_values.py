@@ -1,15 +1,15 @@
-"""Checks of the chart's values, and of the fields that only a scheduler or a kubelet would use."""
+"""Checks of the chart's values that need no running pod."""
 
 import json
 import re
 import shutil
 from pathlib import Path
 
-from chart.control_plane import kubectl
-from chart.release import CHART, IMAGE, require_refusal
 from checks import require
-from node import run
+from commands import report, require_refusal, run
+from images import CHART
 
+IMAGE = "image.repository=raft-kv"
 ARCHIVE = "backup.url=file:///backup/kv,backup.claimName=archive"
 # Invalid values, and a part of the message that refuses them.
 INVALID = {
@@ -28,6 +28,8 @@ INVALID = {
     "backup.keep=0": "keep",
     "backup.keySecretName=key": "set backup.url",
     "restore.enabled=true": "set backup.url",
+    "restore.snapshotPath=a.db": "need each other",
+    "restore.snapshotPath=a.db,restore.snapshotClaimName=a,restore.history=b": "only to an archive",
     "restore.toTime=10m ago": "toTime",
     f"{ARCHIVE},restore.toTime=2026-01-01T00:00:00Z,restore.toRevision=5": "exclude each other",
     "extraArgs={--force-new-cluster}": "must not have --force-new-cluster",
@@ -52,16 +54,24 @@ OPTIONAL = (
 )
 
 
+def check_values(folder: Path) -> None:
+    lint_and_refuse()
+    render_for_each_release()
+    render_as_subchart(folder)
+    validate_optional_values(folder)
+    report(f"helm lint passes, {len(INVALID)} invalid values are refused, and the others accepted")
+
+
 def lint_and_refuse() -> None:
     for values in (IMAGE, f"{IMAGE},{OPTIONAL},{ARCHIVE},restore.enabled=true"):
-        run(["helm", "lint", "--strict", CHART, f"--set={values}"])
+        run(f"helm lint --strict {CHART} --set={values}")
     for values, message in INVALID.items():
         require_refusal(template("kv", values), message)
     require_refusal(template("x" * 45, IMAGE), "Choose another release name")
     require("ETCD_INITIAL_CLUSTER" in run(template("kv", IMAGE)), "an install cannot found")
     for command in (
         template("kv", "allowFounding=false"),
-        [*template("kv", IMAGE), "--is-upgrade"],
+        template("kv", IMAGE) + " --is-upgrade",
     ):
         require("ETCD_INITIAL_CLUSTER" not in run(command), f"{command} can found a cluster")
     # `helm upgrade --reuse-values` lacks the values that the installed chart did not have.
@@ -76,7 +86,7 @@ def render_for_each_release() -> None:
     # The nulls stand for `helm upgrade --reuse-values` from a chart without these values.
     for values in (IMAGE, "minReadySeconds=null,preStopSeconds=null"):
         for version, pause in {"1.29.0": [], "1.30.2-gke.1": ["35"], "1.34.0": ["5"]}.items():
-            objects = run([*template("kv", values), f"--kube-version={version}"])
+            objects = run(template("kv", values) + f" --kube-version={version}")
             found = re.findall(r"sleep: {seconds: (\d+)}", objects)
             require(found == pause, f"{version} with {values} pauses for {found}, not {pause}")
             require("minReadySeconds: 35" in objects, f"{values} gave no minReadySeconds")
@@ -90,7 +100,7 @@ def render_as_subchart(folder: Path) -> None:
     (parent / "Chart.yaml").write_text(json.dumps(chart))
     for enabled in ("true", "false"):
         values = f"--set=raft-kv.{IMAGE},raft-kv.enabled={enabled}"
-        has_members = "kind: StatefulSet" in run(["helm", "template", "app", str(parent), values])
+        has_members = "kind: StatefulSet" in run(f"helm template app {parent} {values}")
         require(has_members == (enabled == "true"), f"the subchart ignores enabled={enabled}")
 
 
@@ -100,7 +110,9 @@ def validate_optional_values(folder: Path) -> None:
     for affinity in ("required", "preferred"):
         values = f"{OPTIONAL},{ARCHIVE},restore.enabled=true,antiAffinity={affinity}"
         manifest.write_text(run(template("kv", values)))
-        objects = json.loads(kubectl(f"apply --dry-run=server --output=json --filename={manifest}"))
+        objects = json.loads(
+            run(f"kubectl apply --dry-run=server --output=json --filename={manifest}")
+        )
         (members,) = (item for item in objects["items"] if item["kind"] == "StatefulSet")
         pod = members["spec"]["template"]["spec"]
         rules = pod["affinity"]["podAntiAffinity"]
@@ -120,5 +132,5 @@ def validate_optional_values(folder: Path) -> None:
             require(last == ["scratch"] * 2, f"the extra volume is missing in {pods}")
 
 
-def template(release: str, values: str) -> list[str]:
-    return ["helm", "template", release, CHART, f"--set={IMAGE}", f"--set={values}"]
+def template(release: str, values: str) -> str:
+    return f"helm template {release} {CHART} --set={IMAGE} '--set={values}'"

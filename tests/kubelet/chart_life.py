@@ -1,0 +1,190 @@
+"""The procedures of docs/helm.md on running releases."""
+
+import json
+import re
+import shutil
+from pathlib import Path
+
+from checks import require
+from commands import eventually, get, report, require_refusal, run
+from images import CHART
+from release import DOMAIN, NO_PAUSES, Release
+
+OLD_RELEASE = "c965d5f4"
+OLD_TAG = "released"
+
+
+def upgrade_from_old_release(folder: Path) -> None:
+    """Keeps the default pauses, because DNS caches the pods' old addresses."""
+    run(f"git archive --output={folder}/chart.tar {OLD_RELEASE} {CHART}")
+    run(f"tar --extract --file={folder}/chart.tar --directory={folder}")
+    release = Release(folder, "old")
+    release.chart = folder / CHART
+    run(release.command("install", f"image.tag={OLD_TAG}"))
+    release.verify(3)
+    writer = release.start_writer()
+    with writer.step("old: the chart and the image were upgraded from 0.3.0"):
+        pods = set(release.pods())
+        run(f"helm upgrade {release.release} {CHART} --reuse-values --set=image.tag=")
+        release.verify(3, replacing=pods)
+    writer.finish(lambda: release.client("get written --prefix --keys-only"))
+    release.uninstall()
+
+
+def scale(folder: Path) -> None:
+    release = Release(folder, "scaled", "antiAffinity=preferred")
+    release.helm("install")
+    release.verify(3)
+    writer, pods = release.start_writer(), set(release.pods())
+    with writer.step("scaled: from 3 to 5"):
+        release.helm("upgrade", "replicas=5")
+        release.verify(5)
+    require_refusal(release.command("upgrade", "replicas=3"), "set confirmScaleDownTo=3")
+    for values in (
+        "replicas=2,confirmScaleDownTo=2",
+        "replicas=3,confirmScaleDownTo=3,podLabels.a=b",
+    ):
+        require_refusal(release.command("upgrade", values), "would cost the quorum")
+    with writer.step("scaled: from 5 to 3"):
+        release.helm("upgrade", "replicas=3,confirmScaleDownTo=3")
+        release.wait_for_pods(3)
+        for ordinal in (4, 3):
+            release.client(f"member remove {release.name}-{ordinal}")
+        run(f"kubectl delete pvc data-{release.name}-3 data-{release.name}-4")
+        release.verify(3)
+    require(pods == set(release.pods()), "scaling restarted a member")
+    with writer.step("scaled: from 3 to 1, by removing the members first", may_fail=True):
+        for ordinal in (2, 1):
+            release.client(f"member remove {release.name}-{ordinal}")
+            # The kubelet restarts the removed member, which must not join again.
+            release.wait_for_log(ordinal, "To rejoin as a new member")
+        release.helm("upgrade", "replicas=1,confirmScaleDownTo=1")
+        release.verify(1)
+    writer.finish(lambda: release.client("get written --prefix --keys-only"))
+    release.uninstall()
+
+
+def survive_faults(folder: Path) -> None:
+    release = Release(folder, "faults")
+    release.helm("install")
+    release.verify(3)
+    writer = release.start_writer()
+    # No upgrade has run yet, so only the hook's ConfigMap keeps pod 0 from founding again.
+    with writer.step("faults: pod 0 lost its volume"):
+        release.lose_volume(0, 3)
+    with writer.step("faults: one eviction passed, and a second was refused"):
+        evict = f"kubectl create --filename=- --raw=/api/v1/namespaces/default/pods/{release.name}"
+        pods = {pod["metadata"]["name"]: uid for uid, pod in release.pods().items()}
+        eventually(lambda: run(f"{evict}-2/eviction", eviction(f"{release.name}-2")))
+        require_refusal(f"{evict}-1/eviction", "disruption budget", eviction(f"{release.name}-1"))
+        release.verify(3, replacing={pods[f"{release.name}-2"]})
+    with writer.step("faults: an upgrade was refused while a member was down"):
+        files = release.files_of(0)
+        # A running member has its files open, but the next one cannot open this.
+        (files / "member/LOCK").chmod(0)
+        release.delete_pods(0, with_volumes=False)
+        flag = "extraArgs={--auto-compaction-retention=1h}"
+        refusal = require_refusal(release.command("upgrade", flag), "would cost the quorum")
+        override = re.findall(r"skipQuorumCheckInRevision=\d+", refusal)[0]
+        run(release.command("upgrade --dry-run=server", flag, override))
+        release.helm("upgrade")
+        require_refusal(release.command("upgrade", flag, override), "would cost the quorum")
+        (files / "member/LOCK").chmod(0o600)
+        release.verify(3)
+    with writer.step("faults: all pods got new addresses", may_fail=True):
+        members = release.members()
+        release.delete_pods(0, 1, 2, with_volumes=False)
+        release.verify(3)
+        require(release.members() == members, "a restart changed the members")
+    writer.finish(lambda: release.client("get written --prefix --keys-only"))
+    release.uninstall()
+
+
+def eviction(pod: str) -> str:
+    return json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}})
+
+
+def protect_and_restore(folder: Path) -> None:
+    release = Release(folder, "secure", NO_PAUSES)
+    release.use_tls()
+    archive, key = release.shared_volume(), folder / "backup.key"
+    run(f"{folder}/stripped backup keygen {key}")
+    run(f"kubectl create secret generic backup-key --from-file={key}")
+    notes = release.helm(
+        "install",
+        f"replicas=1,auth.rootSecretName={release.use_secret('password')}",
+        f"backup.url=file:///backup/kv,backup.claimName={release.name}",
+        "backup.keySecretName=backup-key",
+        f"extraVolumes[0].name=jwt,extraVolumes[0].secret.secretName={release.use_secret('key')}",
+        "extraVolumeMounts[0].name=jwt,extraVolumeMounts[0].mountPath=/jwt",
+        r"extraArgs[0]=--auth-token=jwt\,priv-key=/jwt/key\,sign-method=HS256",
+    )
+    status = re.findall(r"kubectl exec .*", notes)[0]
+    eventually(lambda: require_refusal(status, "Permission denied"))
+    shutil.chown(archive, 65532)
+    release.verify(1)
+    require("Status: true" in release.client("auth status"), "authentication is off")
+    release.helm("upgrade", "replicas=3")
+    release.verify(3)
+    release.lose_volume(1, 3)
+    report("secure: with TLS and a root password, members joined; a backup volume was repaired")
+    verify = "backup verify --backup-url=file:///backup/kv"
+    require_refusal(release.exec_command(verify), "failed verification")
+    release.client(f"{verify} --backup-key-file=/backup-key/backup.key")
+    require_refusal(
+        release.exec_command(f"member status {peer_endpoint(release, 'https')}"), "Error"
+    )
+    release.wait_for_log(0, "not an allowed host")
+    lose_everything(release)
+
+
+def peer_endpoint(release: Release, scheme: str) -> str:
+    return f"--endpoints={scheme}://{release.name}-0.{release.name}-members.{DOMAIN}:2380"
+
+
+def lose_everything(release: Release) -> None:
+    point = wait_for_backup(release)
+    release.client("del key --prefix")
+    wait_for_backup(release)
+    require_refusal(release.command("upgrade", "restore.enabled=true"), "only `helm install`")
+    release.delete_pods(0, 1, 2, with_volumes=True)
+    release.require_waiting(0, 1, 2)
+    release.uninstall()
+    require_refusal(release.command("install", "restore.enabled=true"), "cannot restore beside")
+    release.delete_volumes()
+    require_refusal(release.command("install"), "its volumes are gone")
+    run(release.command("install", "restore.enabled=true", point))
+    release.helm("upgrade")
+    options = get(f"pvc data-{release.name}-0")["metadata"]["annotations"]
+    require(options["argocd.argoproj.io/sync-options"] == "Prune=false", f"{options}")
+    release.verify(3)
+    release.uninstall()
+    report("secure: with all volumes lost, nothing was founded; a restore brought every key back")
+
+
+def wait_for_backup(release: Release) -> str:
+    """Waits until the current state is archived, and returns the values that restore it."""
+    status = {}
+
+    def check() -> None:
+        status.update(json.loads(release.client("backup status --write-out=json")))
+        require(status["archivedRevision"] == status["revision"], f"the archive lags: {status}")
+
+    eventually(check)
+    return f"restore.history={status['history']},restore.toRevision={status['revision']}"
+
+
+def join_with_users_and_without_tls(folder: Path) -> None:
+    release = Release(folder, "users", NO_PAUSES)
+    release.helm("install", f"auth.rootSecretName={release.use_secret('password')}")
+    release.verify(3)
+    release.delete_pods(1, with_volumes=True)
+    release.wait_for_log(1, "--join needs a peer certificate")
+    pod = f"{release.name}-1"
+    release.client(f"member remove {pod}")
+    release.client(
+        f"member add {pod} --peer-urls=http://{pod}.{release.name}-members.{DOMAIN}:2380"
+    )
+    release.verify(3)
+    release.uninstall()
+    report("users: without peer TLS, a member joined only after `member add`")
