@@ -71,11 +71,13 @@
 {{- /* The ready pods that stay, and those that go. One that goes and is not ready counts as removed. */}}
 {{- $staying := 0 }}
 {{- $going := 0 }}
+{{- $isLastReady := false }}
 {{- range $ordinal := until $current }}
   {{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name $ordinal) }}
   {{- range dig "status" "conditions" list $pod }}
     {{- if and (eq .type "Ready") (eq .status "True") (not $pod.metadata.deletionTimestamp) }}
       {{- if lt $ordinal $replicas }}{{ $staying = add1 $staying }}{{ else }}{{ $going = add1 $going }}{{ end }}
+      {{- if eq (add1 $ordinal) (min $replicas $current) }}{{ $isLastReady = true }}{{ end }}
     {{- end }}
   {{- end }}
 {{- end }}
@@ -85,10 +87,9 @@
 {{- end }}
 {{- $members := add (min $replicas $current) $going }}
 {{- $quorum := add1 (div $members 2) }}
-{{- /* A rolling update ignores the disruption budget. One under way replaces its failed pod first. */}}
+{{- /* A rolling update ignores the disruption budget. It begins with the last pod, and waits until that is ready. */}}
 {{- $isChanged := ne (dig "metadata" "annotations" "raft-kv/pod-checksum" "" $set) (include "raft-kv.memberPod" . | sha256sum) }}
-{{- $isUnderWay := ne (dig "status" "currentRevision" "" $set) (dig "status" "updateRevision" "" $set) }}
-{{- $restarting := ternary 1 0 (and $isChanged (not $isUnderWay) (gt $members 2)) }}
+{{- $restarting := ternary 1 0 (and $isChanged $isLastReady (gt $members 2)) }}
 {{- if and (lt $replicas $current) (ne $replicas (int .Values.confirmScaleDownTo)) }}
   {{- fail (printf "lowering replicas from %d to %d leaves members that still count for the quorum, until you run `raft-kv member remove` for each pod numbered %d or higher. See docs/helm.md, then set confirmScaleDownTo=%d" $current $replicas $replicas $replicas) }}
 {{- end }}
