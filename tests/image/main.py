@@ -1,5 +1,6 @@
 """Runs the container image as earlier releases of it were run, and as etcd's image is."""
 
+import os
 import re
 import socket
 import subprocess
@@ -80,11 +81,15 @@ def own_directories_stay_in_use(image: Image) -> None:
 def volume_at_etcds_place_holds_the_data(image: Image) -> None:
     with image.member("/usr/local/bin/etcd", image.volume("unnamed", "/var/lib/etcd")):
         require_data("unnamed/default.etcd")
+    with image.member("", image.volume("unnamed", "/var/lib/etcd")):
+        assert os.listdir(FOLDER / "unnamed") == ["default.etcd"], "the member started empty"
 
 
 def no_empty_member_starts_beside_data(image: Image) -> None:
+    (FOLDER / "default/member.yaml").write_text("name: a\n")
     for arguments, options in (
-        ("", [image.volume("unnamed", "/var/lib/etcd")]),
+        ("server", [image.volume("unnamed", "/var/lib/etcd")]),
+        ("", [image.volume("default", VOLUME), f"--env=ETCD_CONFIG_FILE={VOLUME}/member.yaml"]),
         ("", [image.volume("variables", VOLUME)]),
         ("server", [image.volume("default", VOLUME), f"--workingdir={VOLUME}"]),
     ):

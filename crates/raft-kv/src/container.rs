@@ -5,6 +5,7 @@
 
 mod bitnami;
 
+use server::settings::flags::{self, Invocation};
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -25,7 +26,11 @@ pub fn run(words: Vec<OsString>) -> ExitCode {
             .is_some_and(|it| !["", "false", "0"].iter().any(|off| it == *off))
     };
     let checked = command(words, &is_set, default_data_directory).and_then(|words| {
-        if starts_member(&words) { bitnami::check_settings().map(|()| words) } else { Ok(words) }
+        if starts_member(&words) {
+            bitnami::check_settings()?;
+            check_own_default(&words)?;
+        }
+        Ok(words)
     });
     let words = match checked {
         Ok(words) => words,
@@ -47,59 +52,78 @@ fn starts_member(words: &[OsString]) -> bool {
     Path::new(&words[0]).ends_with("etcd") || words.get(1).is_some_and(|word| word == "server")
 }
 
-/// Chooses the data directory of a member that is given none: [`DATA`], Bitnami's, or `None` for the
-/// member's own default, which is a folder with this extension in the working directory.
+/// Refuses to let a member without a data directory start empty in its own default, beside data.
+fn check_own_default(words: &[OsString]) -> Result<(), String> {
+    let text = |word: &OsString| word.to_string_lossy().into_owned();
+    let is_etcd = Path::new(&words[0]).ends_with("etcd");
+    let arguments = words.iter().skip(if is_etcd { 1 } else { 2 }).map(text);
+    let variables = std::env::vars_os().map(|(name, value)| (text(&name), text(&value)));
+    // The member reports invalid settings.
+    let Ok(Invocation::Run(given)) = flags::read(arguments, variables) else { return Ok(()) };
+    if !given.value("data-dir").is_empty() {
+        return Ok(());
+    }
+    let current = std::env::current_dir().unwrap_or_default();
+    let extension = if is_etcd { "etcd" } else { "raft-kv" };
+    let own = current.join(format!("{}.{extension}", given.value("name")));
+    check_no_other_data(&own, &current)
+}
+
+/// Chooses the data directory of a member that is given none: [`DATA`], Bitnami's, that of etcd's
+/// image, or `None` for the member's own default, which is a folder in the working directory.
 ///
 /// # Errors
 /// When that place has no data and another one has, because the member would start empty beside it.
-fn default_data_directory(
-    has_arguments: bool,
-    extension: &str,
-) -> Result<Option<&'static str>, String> {
-    let below = |folder: &Path| -> Vec<PathBuf> {
-        let paths = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|it| it.path());
-        paths
-            .filter(|it| it.extension().is_some_and(|it| it == "raft-kv" || it == "etcd"))
-            .collect()
-    };
-    let has_data = |path: &Path| path.join("member").is_dir() || path.join("MEMBERS").is_file();
-    let (root, mut current) = (Path::new("/"), std::env::current_dir().unwrap_or_default());
-    let mut is_own = has_arguments && (current != root || !below(root).is_empty());
+fn default_data_directory(has_arguments: bool) -> Result<Option<PathBuf>, String> {
+    let (root, current) = (Path::new("/"), std::env::current_dir().unwrap_or_default());
+    if has_arguments && (current != root || !default_folders(root).is_empty()) {
+        return Ok(None);
+    }
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    if current == root
-        && !is_own
-        && mounts.contains(&format!(" {ETCD_VOLUME} "))
-        && !has_data(DATA.as_ref())
-    {
-        (current, is_own) = (ETCD_VOLUME.into(), true);
-        std::env::set_current_dir(&current).map_err(|error| format!("{ETCD_VOLUME}: {error}"))?;
+    if current == root && mounts.contains(&format!(" {ETCD_VOLUME} ")) && !has_data(DATA.as_ref()) {
+        std::env::set_current_dir(ETCD_VOLUME).map_err(|why| format!("{ETCD_VOLUME}: {why}"))?;
+        // Without arguments, etcd's image runs `etcd`, and this one `raft-kv server`.
+        let folders = default_folders(ETCD_VOLUME.as_ref());
+        return Ok(<[PathBuf; 1]>::try_from(folders)
+            .ok()
+            .filter(|_| !has_arguments)
+            .map(|[it]| it));
     }
     let is_bitnami = [" /bitnami ", " /bitnami/etcd"].iter().any(|path| mounts.contains(path))
         || has_data(bitnami::DATA.as_ref());
     let default = if is_bitnami && !has_data(DATA.as_ref()) { bitnami::DATA } else { DATA };
-    let folders = [root, &current, VOLUME.as_ref(), ETCD_VOLUME.as_ref()].into_iter();
-    let mut found: Vec<PathBuf> = folders.flat_map(below).collect();
-    found.extend([DATA, VOLUME, ETCD_VOLUME, bitnami::DATA, bitnami::VOLUME].map(PathBuf::from));
-    found.retain(|path| has_data(path));
-    let is_chosen = |path: &PathBuf| match is_own {
-        true => path.parent() == Some(&current) && path.extension() == Some(extension.as_ref()),
-        false => path == Path::new(default),
-    };
-    match found.first().filter(|_| !found.iter().any(is_chosen)) {
+    check_no_other_data(default.as_ref(), &current).map(|()| Some(default.into()))
+}
+
+fn check_no_other_data(chosen: &Path, current: &Path) -> Result<(), String> {
+    let folders = ["/".as_ref(), current, VOLUME.as_ref(), ETCD_VOLUME.as_ref()];
+    let known = [DATA, VOLUME, ETCD_VOLUME, bitnami::DATA, bitnami::VOLUME].map(PathBuf::from);
+    let mut places = folders.into_iter().flat_map(default_folders).chain(known);
+    match places.find(|path| has_data(path)).filter(|_| !has_data(chosen)) {
         Some(other) => Err(format!(
-            "{} has a member's data, but is not the default data directory here; set ETCD_DATA_DIR \
-             or --data-dir, to that directory or to a new one",
+            "{} has a member's data, but is not the default data directory here; set ETCD_DATA_DIR, \
+             --data-dir or a configuration file's data-dir, to that directory or to a new one",
             other.display()
         )),
-        None => Ok((!is_own).then_some(default)),
+        None => Ok(()),
     }
+}
+
+/// Returns the entries of a folder that are named like a member's default data directory.
+fn default_folders(folder: &Path) -> Vec<PathBuf> {
+    let paths = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|it| it.path());
+    paths.filter(|it| it.extension().is_some_and(|it| it == "raft-kv" || it == "etcd")).collect()
+}
+
+fn has_data(path: &Path) -> bool {
+    path.join("member").is_dir() || path.join("MEMBERS").is_file()
 }
 
 /// Returns the program's name and its arguments, with the image's defaults for a member.
 fn command(
     mut words: Vec<OsString>,
     is_set: &dyn Fn(&str) -> bool,
-    default_data_directory: impl Fn(bool, &str) -> Result<Option<&'static str>, String>,
+    default_data_directory: impl Fn(bool) -> Result<Option<PathBuf>, String>,
 ) -> Result<Vec<OsString>, String> {
     let is_default = words.is_empty();
     if is_default {
@@ -120,9 +144,8 @@ fn command(
     }
     let mut defaults = Vec::new();
     if !is_set("ETCD_DATA_DIR") && !has_flag("data-dir") {
-        let directory =
-            default_data_directory(!is_default, if is_etcd { "etcd" } else { "raft-kv" })?;
-        defaults.extend(directory.map(|directory| format!("--data-dir={directory}")));
+        let directory = default_data_directory(!is_default)?;
+        defaults.extend(directory.map(|it| format!("--data-dir={}", it.display())));
     }
     // A member with arguments listens only where they say, as in etcd.
     if is_default && !is_set("ETCD_LISTEN_CLIENT_URLS") {
@@ -173,9 +196,8 @@ mod tests {
             ("get etcd", "", false, "raft-kv get etcd".into()),
         ] {
             let words = given.split_whitespace().map(OsString::from).collect();
-            let directory = |has_arguments, _: &str| {
-                Ok((!(has_arguments && has_own_directory)).then_some(DATA))
-            };
+            let directory =
+                |has_arguments| Ok((!(has_arguments && has_own_directory)).then_some(DATA.into()));
             let words = command(words, &|name| name == variable, directory).unwrap();
             assert_eq!(words.join(" ".as_ref()), *expected, "{given:?} with {variable:?}");
         }

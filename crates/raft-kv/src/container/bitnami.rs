@@ -5,7 +5,7 @@ use std::path::Path;
 
 /// The volume of that image.
 pub const VOLUME: &str = "/bitnami/etcd";
-/// Its data directory.
+/// The data directory of that image.
 pub const DATA: &str = "/bitnami/etcd/data";
 /// The folder from which it reads a configuration file.
 const CONFIGURATION: &str = "/opt/bitnami/etcd/conf";

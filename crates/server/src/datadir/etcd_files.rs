@@ -47,7 +47,7 @@ impl EtcdFiles {
         if !database.is_file() || !log.is_dir() {
             return Err(io::Error::other(
                 "it lacks member/snap/db or member/wal. Give etcd's own --data-dir; if etcd had a \
-                 --wal-dir, move that directory to member/wal",
+                 --wal-dir, make member/wal a symbolic link to that directory",
             ));
         }
         if FOLDERS.iter().any(|name| dir.files.join(SET_ASIDE).join(name).exists()) {

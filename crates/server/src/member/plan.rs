@@ -95,6 +95,12 @@ fn first_start(config: &Config) -> Result<Action, StartError> {
     };
     match action {
         _ if flags.forces_new_cluster => Err(StartError::NothingToForce(path)),
+        // etcd's data is in another place, and clients would take an empty store for it.
+        Action::Found(_) | Action::Register(_) | Action::Discover(_, None)
+            if flags.imports_etcd_data =>
+        {
+            Err(StartError::NothingToImport(path))
+        }
         Action::Join(joining) if joining.join.urls.is_empty() => {
             Err(StartError::NothingThere(path))
         }

@@ -48,7 +48,12 @@ pub fn run(
         Err(error) => return refuse(EXIT_USAGE, &error.to_string()),
     };
     name.add_data_dir(&mut given);
-    file_owner::create_files_for_owner_of(&Config::data_dir_of(&given));
+    if let Err(error) = file_owner::create_files_for_owner_of(&Config::data_dir_of(&given)) {
+        given.warnings.push(format!(
+            "new files will belong to root, and not to the data directory's owner: {error}; run the \
+             member as that user"
+        ));
+    }
     let report = |error: StartError| {
         let code = if matches!(error, StartError::Usage(_)) { EXIT_USAGE } else { EXIT_FAILURE };
         let denied = error.denied_file().map(|text| format!(". {text}")).unwrap_or_default();

@@ -21,6 +21,8 @@ pub enum StartError {
     Bind(BindError),
     /// `--force-new-cluster` without data.
     NothingToForce(PathBuf),
+    /// `--import-etcd-data` without data.
+    NothingToImport(PathBuf),
     /// `--force-new-cluster` while a member cannot be checked. The text says why.
     MayStillRun(String),
     /// The member was told to stop before it was ready. That is no failure.
@@ -212,6 +214,12 @@ impl fmt::Display for StartError {
                  URLs of the running etcd, or run `raft-kv snapshot restore` on a snapshot of etcd. \
                  Do not migrate with `etcdctl make-mirror`: it lowers the revision and drops leases, \
                  so watchers silently miss changes",
+                path.display()
+            ),
+            StartError::NothingToImport(path) => write!(
+                f,
+                "cannot take over etcd's data in {}: it has none. Give etcd's own --data-dir, which \
+                 holds the folder `member`, or remove --import-etcd-data to start empty",
                 path.display()
             ),
             StartError::Takeover { path, error } => {

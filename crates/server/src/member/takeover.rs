@@ -52,7 +52,7 @@ pub(super) fn take_over(
         revision,
         keys,
         etcd_files = %dir.files.join(SET_ASIDE).display(),
-        "took over etcd's data; its files are no longer needed, and lack all later writes"
+        "took over etcd's data, except that of the v2 API; its files lack all later writes"
     );
     Ok(cluster)
 }

@@ -182,8 +182,8 @@ pub static FLAGS: &[Flag] = &[
     served(
         "import-etcd-data",
         "false",
-        "take over the data directory of a stopped etcd that was its cluster's only member; has no \
-         effect on any other directory",
+        "take over the data directory of a stopped etcd that was its cluster's only member; \
+         refuses to found an empty cluster, and has no effect at later starts",
     )
     .of(ValueType::Switch)
     .own(),

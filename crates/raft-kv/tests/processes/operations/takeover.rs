@@ -118,6 +118,8 @@ async fn check_later_starts(mut cluster: Cluster, program: &Path) {
     member.kill();
     let wipe = "find member -maxdepth 1 -type f -delete";
     isolated("sh").args(["-c", wipe]).current_dir(member.data_dir()).succeeds();
+    is_refused(member, "remove --import-etcd-data to start empty").await;
+    member.remove_flag("import-etcd-data");
     assert!(serves(member).await);
     assert_eq!(member.log().matches(TOOK_OVER).count(), 1);
     assert_eq!(succeeds(&cluster, "get '' --prefix"), "");

@@ -1,30 +1,36 @@
 //! Lets a member that runs as root create its files for the owner of its data directory.
 
+use std::io;
 use std::path::Path;
 
 /// Makes the directory's owner the effective user and group of this thread, and of those that it
 /// starts. They keep root's capabilities, because keys and older files may belong to root. Does
-/// nothing if the process is not root's, or may not change its user.
+/// nothing if the process is not root's.
+///
+/// # Errors
+/// When it may not change its user.
 #[cfg(target_os = "linux")]
-pub fn create_files_for_owner_of(directory: &Path) {
+pub fn create_files_for_owner_of(directory: &Path) -> io::Result<()> {
     use rustix::process::{self, Gid, Uid};
     use rustix::thread;
     use std::os::unix::fs::MetadataExt as _;
 
-    let Ok(owner) = directory.metadata() else { return };
+    let Ok(owner) = directory.metadata() else { return Ok(()) };
     if !process::getuid().is_root() || owner.uid() == 0 {
-        return;
+        return Ok(());
     }
-    let Ok(mut capabilities) = thread::capabilities(None) else { return };
+    let mut capabilities = thread::capabilities(None)?;
     let death_signal = process::parent_process_death_signal().unwrap_or_default();
-    let _ = thread::set_thread_res_gid(None, Gid::from_raw(owner.gid()), None);
-    let _ = thread::set_thread_res_uid(None, Uid::from_raw(owner.uid()), None);
+    thread::set_thread_res_gid(None, Gid::from_raw(owner.gid()), None)?;
+    thread::set_thread_res_uid(None, Uid::from_raw(owner.uid()), None)?;
     // The change has cleared both.
     capabilities.effective = capabilities.permitted;
-    let _ = thread::set_capabilities(None, capabilities);
-    let _ = process::set_parent_process_death_signal(death_signal);
+    thread::set_capabilities(None, capabilities)?;
+    Ok(process::set_parent_process_death_signal(death_signal)?)
 }
 
 /// Does nothing, because a thread cannot keep root's rights under another user.
 #[cfg(not(target_os = "linux"))]
-pub fn create_files_for_owner_of(_: &Path) {}
+pub fn create_files_for_owner_of(_: &Path) -> io::Result<()> {
+    Ok(())
+}

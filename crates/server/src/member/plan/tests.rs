@@ -96,7 +96,7 @@ fn decision(config: &Config, facts: DirectoryFacts) -> String {
         Ok(Action::Force(_) | Action::ForceRestored(_)) => "force",
         Err(StartError::Usage(_)) => "USAGE",
         Err(StartError::NothingThere(_)) => "NO-PEER",
-        Err(StartError::NothingToForce(_)) => "NO-DATA",
+        Err(StartError::NothingToForce(_) | StartError::NothingToImport(_)) => "NO-DATA",
         Err(StartError::NotOurs { .. }) => "FOREIGN",
         Err(StartError::Removed(_)) => "REMOVED",
         Err(StartError::MembersLost(_)) => "LOST",
@@ -130,6 +130,21 @@ fn every_combination_follows_the_tables() {
                 let case = (plain[row][0], flags, has_flag, was_forced, exclusion);
                 assert_eq!(decision(&config, facts), expected, "{case:?}");
             }
+        }
+    }
+}
+
+#[test]
+fn import_flag_founds_no_empty_cluster_and_changes_no_later_start() {
+    for row in rows(WITHOUT_FORCE) {
+        for (flags, without) in COLUMNS.iter().zip(&row[1..]) {
+            let config = config(&[flags, &["--import-etcd-data"][..]].concat());
+            let expected = match *without {
+                "found" | "discover" | "register" => "NO-DATA",
+                "FOREIGN" => "import",
+                other => other,
+            };
+            assert_eq!(decision(&config, facts(row[0], None, false)), expected, "{flags:?}");
         }
     }
 }
