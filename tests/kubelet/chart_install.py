@@ -93,6 +93,9 @@ def start_from_snapshot(folder: Path) -> None:
     run(release.command("install", "restore.enabled=true"))
     release.helm("upgrade")
     release.verify(3)
+    # Until the Job is gone, its pod keeps the claim from being deleted. This shortens the wait.
+    shorten = '[{"op": "replace", "path": "/spec/ttlSecondsAfterFinished", "value": 1}]'
+    run(f"kubectl patch job {release.name}-restore --type=json --patch='{shorten}'")
     release.lose_volume(0, 3)
     release.uninstall()
     report("moved: a cluster started from a snapshot")

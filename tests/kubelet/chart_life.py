@@ -53,15 +53,24 @@ def scale(folder: Path) -> None:
         run(f"kubectl delete pvc data-{release.name}-3 data-{release.name}-4")
         release.verify(3)
     require(pods == set(release.pods()), "scaling restarted a member")
-    with writer.step("scaled: from 3 to 1, by removing the members first", may_fail=True):
+    with writer.step("scaled: from 3 to 1, by removing the members first"):
+        send_clients_to(release, f"{release.name}-0")
+        writer.wait_for_write()
         for ordinal in (2, 1):
             release.client(f"member remove {release.name}-{ordinal}")
             # The kubelet restarts the removed member, which must not join again.
             release.wait_for_log(ordinal, "To rejoin as a new member")
+            run(f"kubectl wait pod {release.name}-{ordinal} --for=condition=Ready=false")
+        send_clients_to(release, "null")
         release.helm("upgrade", "replicas=1,confirmScaleDownTo=1")
         release.verify(1)
     writer.finish(lambda: release.client("get written --prefix --keys-only"))
     release.uninstall()
+
+
+def send_clients_to(release: Release, pod: str) -> None:
+    selector = f"{{statefulset.kubernetes.io/pod-name: {pod}}}"
+    run(f"kubectl patch service {release.name} --patch 'spec: {{selector: {selector}}}'")
 
 
 def survive_faults(folder: Path) -> None:

@@ -23,9 +23,11 @@ metadata:
   name: {{ $name }}-restore
   labels: {{- include "raft-kv.labels" . | nindent 4 }}
   annotations:
-    # The Job stays after it has succeeded, because its log names the restored revision.
     helm.sh/hook: post-install
+    helm.sh/hook-output-log-policy: hook-succeeded,hook-failed
 spec:
+  # The log names the restored revision. But while the pod exists, its claim cannot be deleted.
+  ttlSecondsAfterFinished: 600
   backoffLimit: 0
   template:
     metadata:
