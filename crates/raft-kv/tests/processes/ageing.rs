@@ -16,7 +16,7 @@ use crate::support::store::until;
 use crate::support::{count_from_env, run_alone, seed};
 
 #[test]
-#[ignore = "takes half an hour, and needs libfaketime"]
+#[ignore = "takes about an hour, and needs libfaketime"]
 fn five_year_old_cluster_is_as_light_as_a_new_one_and_all_features_work() {
     run_alone(async {
         let percent = count_from_env("RAFT_KV_AGE_PERCENT", 100) as usize;
