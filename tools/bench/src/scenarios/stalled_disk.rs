@@ -32,16 +32,16 @@ pub fn measure(site: &mut Site<'_>) -> Result<Vec<Figure>> {
 fn while_stalled(site: &mut Site<'_>, stalled: usize) -> Result<u64> {
     let raft_kv = &site.testbed.programs.raft_kv;
     let other = [site.cluster.endpoint((stalled + 1) % MEMBERS)];
-    // A write makes the leader notice the stall. It may fail.
-    while site.cluster.leader()? == stalled {
-        generator::run(
-            &Load::new(LoadKind::Put, 1),
-            raft_kv,
-            &other,
-            End::After(Duration::from_secs(1)),
-        )?;
-    }
-    let leader = site.cluster.leader()?;
+    // A write makes the leader notice the stall, and may fail. Until then, a stalled etcd stays the
+    // leader, but does not report its status.
+    let (put, second) = (Load::new(LoadKind::Put, 1), Duration::from_secs(1));
+    let leader = loop {
+        generator::run(&put, raft_kv, &other, End::After(second))?;
+        match site.cluster.leader()? {
+            leader if leader != stalled => break leader,
+            _ => {}
+        }
+    };
     let leader = [site.cluster.endpoint(leader)];
     let puts = Load { value_bytes: 4096, ..Load::new(LoadKind::Put, 4) };
     without_errors(generator::run(
