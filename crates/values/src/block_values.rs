@@ -4,7 +4,7 @@
 //! still needed. Every read follows the successors as far as they have its value. So an old view
 //! shares the cache and benefits from repairs, and keeps nothing but the values that later states lack.
 
-use crate::cache::{Cache, Queue};
+use crate::cache::{Cache, Queue, Queued};
 use crate::lock;
 use crate::retention::Retained;
 use crate::value::Value;
@@ -321,7 +321,7 @@ impl BlockValues {
         let superseded = evictable & slots.superseded;
         for (queue, values) in [(Queue::Cached, evictable), (Queue::Superseded, superseded)] {
             if values != 0 && !std::mem::replace(&mut slots.is_queued[queue as usize], true) {
-                self.cache.enqueue(queue, self);
+                self.cache.enqueue(queue, Queued::Block(Arc::downgrade(self)));
             }
         }
     }

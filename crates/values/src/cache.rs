@@ -1,10 +1,11 @@
 //! The memory of a member's separate values, and their eviction.
 //!
 //! No live value is evicted while everything fits. Beyond that, superseded values go first, so that
-//! history never displaces live data. Live values get a second chance if they were read.
+//! history never displaces live data. Live values, and the headers of compressed files, get a
+//! second chance if they were read.
 
 use crate::block_values::BlockValues;
-use crate::compressed::Headers;
+use crate::compressed::{Header, Headers};
 use crate::copies::{LocalCopies, Peers};
 use crate::lock;
 use crate::retention::Retention;
@@ -27,7 +28,7 @@ pub(crate) const HISTORY_BYTES_MAX: u64 = if cfg!(test) { 3000 } else { 128 << 2
 pub struct Cache {
     /// The memory that only old views keep. Cached values give way to it.
     pub retention: Retention,
-    /// The headers of compressed files. Cached values give way to them, up to half of `capacity`.
+    /// The headers of compressed files, which take half of `capacity` at most.
     pub(crate) headers: Headers,
     /// The bound of `unwritten` and `cached` together. All three count bytes of memory.
     capacity: AtomicU64,
@@ -36,8 +37,8 @@ pub struct Cache {
     /// The bytes of the superseded values among both.
     pub(crate) history: AtomicU64,
     is_history_bounded: AtomicBool,
-    /// The blocks of each [`Queue`]. Taken by any thread, for one push or pop.
-    queues: Mutex<[VecDeque<Weak<BlockValues>>; 2]>,
+    /// The contents of each [`Queue`]. Taken by any thread, for one push or pop.
+    queues: Mutex<[VecDeque<Queued>; 2]>,
     pub(crate) peers: OnceLock<Box<dyn Peers>>,
     /// A line for each file in which a read has found corruption. Taken for one insertion or a move.
     pub(crate) corrupt: Mutex<BTreeMap<String, String>>,
@@ -81,6 +82,13 @@ pub struct Usage {
 pub(crate) enum Queue {
     Superseded,
     Cached,
+}
+
+/// Memory that waits for its eviction.
+pub(crate) enum Queued {
+    Block(Weak<BlockValues>),
+    /// A header, and its ticket among the [`Headers`].
+    Header(Weak<Header>, u64),
 }
 
 impl Cache {
@@ -187,7 +195,10 @@ impl Cache {
     pub fn prune(&self) {
         for queue in [Queue::Superseded, Queue::Cached] {
             let mut blocks = std::mem::take(&mut lock(&self.queues)[queue as usize]);
-            blocks.retain(|block| block.strong_count() > 0);
+            blocks.retain(|queued| match queued {
+                Queued::Block(block) => block.strong_count() > 0,
+                Queued::Header(header, _) => header.strong_count() > 0,
+            });
             let newer = &mut lock(&self.queues)[queue as usize];
             blocks.append(newer);
             *newer = blocks;
@@ -209,14 +220,20 @@ impl Cache {
             let mut queues = lock(&self.queues);
             let mut pop = |queue| Some((queue, queues[queue as usize].pop_front()?));
             let next = pop(Queue::Superseded).or_else(|| is_full.then(|| pop(Queue::Cached))?);
-            let Some((queue, block)) = next else { return };
+            let Some((queue, queued)) = next else { return };
             drop(queues);
-            block.upgrade().inspect(|block| block.evict(queue));
+            match &queued {
+                Queued::Block(block) => _ = block.upgrade().inspect(|block| block.evict(queue)),
+                Queued::Header(header, _) if header.upgrade().is_some_and(|it| it.take_use()) => {
+                    self.enqueue(queue, queued);
+                }
+                Queued::Header(_, ticket) => self.headers.remove(*ticket),
+            }
         }
     }
 
-    pub(crate) fn enqueue(&self, queue: Queue, block: &Arc<BlockValues>) {
-        lock(&self.queues)[queue as usize].push_back(Arc::downgrade(block));
+    pub(crate) fn enqueue(&self, queue: Queue, queued: Queued) {
+        lock(&self.queues)[queue as usize].push_back(queued);
     }
 
     pub(crate) fn note_unwritten(&self, block: &Arc<BlockValues>) {

@@ -14,14 +14,14 @@ mod header;
 mod tests;
 mod writing;
 
-pub(crate) use header::Headers;
+pub(crate) use header::{Header, Headers};
 pub use writing::{Compression, Compressor};
 
 use crate::block_values::ValueFile;
-use crate::cache::Cache;
+use crate::cache::{Cache, Queue, Queued};
 use crate::lock;
 use crate::value::Stub;
-use header::{HEADER_BYTES_MAX, Header};
+use header::HEADER_BYTES_MAX;
 use std::cell::RefCell;
 use std::io;
 use std::sync::Arc;
@@ -73,8 +73,10 @@ impl CompressedFile {
             }
             first => first?,
         });
+        let ticket = headers.insert(Arc::clone(&header));
         // Another thread may have read it meanwhile.
-        headers.remove(self.ticket.swap(headers.insert(Arc::clone(&header)), Relaxed));
+        headers.remove(self.ticket.swap(ticket, Relaxed));
+        self.cache.enqueue(Queue::Cached, Queued::Header(Arc::downgrade(&header), ticket));
         Ok(header)
     }
 

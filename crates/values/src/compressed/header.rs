@@ -6,18 +6,20 @@
 use super::decompress;
 use crate::lock;
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 
 /// Maximum length of a header, compressed or not. A file of the shortest values needs a quarter of it.
 pub(super) const HEADER_BYTES_MAX: usize = 1 << 20;
 
 /// Everything that is needed to find and decompress the values of a file.
-pub(super) struct Header {
+pub(crate) struct Header {
     /// The start of each value, and the end of the last. No value is longer when it is stored.
     bounds: Vec<Bound>,
     pub(super) dictionary: Vec<u8>,
+    /// Whether it was found in memory since the eviction last came by.
+    is_used: AtomicBool,
 }
 
 /// An offset among the uncompressed values, and the same place among the stored ones.
@@ -66,13 +68,18 @@ impl Header {
             end = Bound { plain: end.plain.checked_add(len)?, stored: end.stored + stored };
             bounds.push(end);
         }
-        Some(Header { bounds, dictionary: dictionary.to_vec() })
+        Some(Header { bounds, dictionary: dictionary.to_vec(), is_used: false.into() })
     }
 
     /// Returns the bounds of the values in an uncompressed range, unless it splits a value.
     pub(super) fn bounds_of(&self, offset: u64, len: usize) -> Option<&[Bound]> {
         let find = |at| self.bounds.binary_search_by_key(&at, |it| u64::from(it.plain)).ok();
         self.bounds.get(find(offset)?..=find(offset + len as u64)?)
+    }
+
+    /// Returns whether it was used since the last call.
+    pub(crate) fn take_use(&self) -> bool {
+        self.is_used.swap(false, Relaxed)
     }
 
     fn memory(&self) -> u64 {
@@ -106,7 +113,7 @@ impl Headers {
     }
 
     pub(super) fn get(&self, ticket: u64) -> Option<Arc<Header>> {
-        lock(&self.all).get(&ticket).cloned()
+        lock(&self.all).get(&ticket).inspect(|it| it.is_used.store(true, Relaxed)).cloned()
     }
 
     /// Adds a header, and returns its ticket, which is never 0.
@@ -117,7 +124,7 @@ impl Headers {
         ticket
     }
 
-    pub(super) fn remove(&self, ticket: u64) {
+    pub(crate) fn remove(&self, ticket: u64) {
         let header = lock(&self.all).remove(&ticket);
         self.bytes.fetch_sub(header.map_or(0, |it| it.memory()), Relaxed);
     }

@@ -1,4 +1,5 @@
 use super::*;
+use crate::{BlockValues, Layout, Place};
 use bytes::Bytes;
 use splitmix64::SplitMix64;
 
@@ -76,4 +77,21 @@ fn headers_take_half_of_the_cache_at_most_and_go_with_their_files() {
     assert!(all > 0 && read(&files[0], 0, 1).is_ok());
     drop(files);
     assert_eq!(cache.usage().headers, 0);
+}
+
+#[test]
+fn unused_headers_give_way_to_values_that_are_read() {
+    let (cache, (place, bytes)) = (Arc::<Cache>::default(), compress(&values()).unwrap());
+    let files = [(); 2].map(|()| open(place, &bytes, &cache));
+    assert!(files.iter().all(|file| read(file, 0, 1).is_ok()));
+    let both = cache.usage().headers;
+    let layout = Layout::new((0..50).map(|index| (index, LEN as u32))).unwrap();
+    let file = Arc::new(Bytes::from(values().concat()));
+    let block = BlockValues::written(&cache, layout, Place { file, offset: 0, lost: 0 });
+    (0..50).for_each(|index| block.insert(index, values().swap_remove(index)));
+    let cached = cache.usage().cached;
+    assert!(cached > both && read(&files[0], 0, 1).is_ok());
+    cache.resize(cached + both / 2);
+    assert_eq!((cache.usage().cached, cache.usage().headers), (cached, both / 2));
+    assert!(cache.headers.get(files[0].ticket.load(Relaxed)).is_some());
 }
