@@ -48,9 +48,10 @@ pub enum Command {
 Names for --only:
   rows       put, get, sget, range, count, txn, mixed, each also with its clients (put-64);
              put-64-2k, put-64-4k, put-64-16k
-  scenarios  kubernetes, one-client, memory, watch-prefix, watch-one-key, watch-own-keys,
-             watch-idle, watch-late, watch-stalled, lease-renewals, lease-expiry, lease-revoke,
-             member-join, member-replace, member-restart, steady-200, steady-2000
+  scenarios  kubernetes, kubernetes-200, kubernetes-2k, one-client, memory, watch-prefix,
+             watch-one-key, watch-own-keys, watch-idle, watch-late, watch-stalled, lease-renewals,
+             lease-expiry, lease-revoke, member-join, member-replace, member-restart, steady-200,
+             steady-2000
   costs      cost-users, cost-quotas, cost-lists, cost-gateway, cost-backup, cost-snapshot; they
              run only when they are named
   cloud      cloud-zones-3, cloud-zones-5 (both need root), cloud-regions-3, cloud-regions-5,
@@ -59,9 +60,9 @@ Names for --only:
   following  follow-etcd, follow-large, follow-standby; they run only when they are named
   others     limits, keys, values, failover, overwrites, restart; restart-1m, restart-10m,
              large-store, pods and pods-alone, which run only when they are named
-  headline   limits, put-1, put-16, put-64, put-256, get-256, failover, kubernetes, one-client,
-             cloud-regions-3, cloud-silent-leader
-  further    get-1, range-64, txn-64, put-64-2k, put-64-16k, restart,
+  headline   limits, put-1, put-16, put-64, put-256, get-256, failover, kubernetes, kubernetes-200,
+             one-client, cloud-regions-3, cloud-silent-leader
+  further    get-1, range-64, txn-64, put-64-2k, put-64-16k, kubernetes-2k, restart,
              watch-one-key, watch-prefix, lease-renewals, member-join, member-restart,
              steady-200, steady-2000, memory
   manual     headline, and all other generated figures of the manual; needs root")]

@@ -23,6 +23,7 @@ use std::path::Path;
 use self::Group::{Cloud, Costs, Further, Manual, Usual};
 use self::costs::{backups, gateway, sharing, users};
 use self::failover::Failure;
+use self::kubernetes::Objects;
 use self::large_store::pods;
 use crate::cluster::{Delays, Layout, Testbed, Transport};
 use crate::error::{Error, Result};
@@ -65,6 +66,11 @@ pub fn all(settings: &Settings) -> Vec<Scenario> {
             .delays(delays)
             .run(move |site| cloud::measure(site, delays))
     };
+    let control_plane = |name, groups, title, objects, rate| {
+        row(name, groups, format!("Kubernetes, {title}, mutual TLS"))
+            .transport(Transport::MutualTls)
+            .run(move |site| block_on(kubernetes::measure(site, objects, rate)))
+    };
     let others = [
         row("failover", &[Usual], format!("Failover, {failover_rounds} kills"))
             .required()
@@ -91,9 +97,9 @@ pub fn all(settings: &Settings) -> Vec<Scenario> {
             .run(|site| block_on(watches::stalled(site))),
         row("watch-prefix", &[Usual, Further], "Puts of 2 KiB with five prefix watchers")
             .run(|site| block_on(watches::prefix(site))),
-        row("kubernetes", &[Usual], "Kubernetes-shaped load over mutual TLS")
-            .transport(Transport::MutualTls)
-            .run(|site| block_on(kubernetes::measure(site))),
+        control_plane("kubernetes", &[Usual], "pods of 14 KB", Objects::Pods, None),
+        control_plane("kubernetes-200", &[Usual], "pods at 200/s", Objects::Pods, Some(200)),
+        control_plane("kubernetes-2k", &[Usual, Further], "objects of 2 KiB", Objects::Short, None),
         row("lease-renewals", &[Usual, Further], "Renewing 1,024 leases on 64 streams")
             .run(|site| block_on(leases::renewals(site))),
         row("lease-expiry", &[Usual], format!("{} leases expiring together", number(sizes.leases)))

@@ -15,7 +15,7 @@ const GROUPS: [(&str, Group); 4] = [
 ];
 
 /// The names that `headline` stands for: the figures of docs/performance.md and the README.
-pub const HEADLINE: [&str; 11] = [
+pub const HEADLINE: [&str; 12] = [
     "limits",
     "put-1",
     "put-16",
@@ -24,6 +24,7 @@ pub const HEADLINE: [&str; 11] = [
     "get-256",
     "failover",
     "kubernetes",
+    "kubernetes-200",
     "one-client",
     "cloud-regions-3",
     "cloud-silent-leader",

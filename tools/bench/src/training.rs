@@ -13,7 +13,7 @@ use crate::programs::{Programs, existing};
 use crate::settings::{SMOKE, ScenarioSizes, Settings, Windows};
 use crate::subject::Subject;
 
-const MIX: [&str; 22] = [
+const MIX: [&str; 24] = [
     "put-1",
     "put-16",
     "put-256",
@@ -25,6 +25,8 @@ const MIX: [&str; 22] = [
     "range-64",
     "txn-64",
     "kubernetes",
+    "kubernetes-200",
+    "kubernetes-2k",
     "watch-prefix",
     "watch-one-key",
     "watch-late",

@@ -6,8 +6,9 @@ use crate::findings::{Findings, Measurement, PerSystem, ScenarioResult, noise};
 use crate::number_format::{count, micros, short};
 
 /// The README's figures: the start and the end of a line's label, and its label in the README.
-const HEADLINE: [(&str, &str, &str); 7] = [
-    ("Kubernetes", "updates/s", "Kubernetes-shaped updates per second, 2 KiB objects, mutual TLS"),
+const HEADLINE: [(&str, &str, &str); 8] = [
+    ("Kubernetes, pods of", "updates/s", "Kubernetes: updates per second, 14 KB pods, mutual TLS"),
+    ("Kubernetes, pods at", "CPU µs per update", "The same at 200 a second: CPU µs per update"),
     ("Puts, 1 client:", "p50", "Put latency, 1 client, median"),
     ("Puts, 256 clients:", "requests/s", "Puts per second, 256 clients"),
     ("Linearizable gets, 256 clients:", "requests/s", "Linearizable gets per second, 256 clients"),

@@ -27,8 +27,7 @@ use crate::watch_load::{Layout, WatchLoad};
 
 /// Connections that update, to all members in turn.
 const CONNECTIONS: u64 = 4;
-/// Watchers of all objects, and the time between their progress requests, as in API servers.
-const WATCHERS: u64 = 5;
+/// The time between a watcher's progress requests, as in API servers.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// Keys in a page of a list: the default of Kubernetes' clients.
 pub const PAGE_KEYS: i64 = 500;
@@ -42,14 +41,29 @@ pub const STORED_PREFIX: &str = "/registry/pods/default/pod-";
 const STORED_WATCHERS: u64 = 10;
 const STORED_CYCLES: i64 = 5;
 
+/// The objects that a load updates.
+#[derive(Clone, Copy)]
+pub enum Objects {
+    /// Generated pods at their full length, with one watcher at each member.
+    Pods,
+    /// Pods cut to 2 KiB, Lease objects and events, with five watchers.
+    Short,
+}
+
 pub fn stored_key(number: u64) -> String {
     format!("{STORED_PREFIX}{number:08}")
 }
 
-/// Creates the objects, then runs whole cycles until the window has passed.
-pub async fn measure(site: &Site<'_>) -> Result<Vec<Figure>> {
-    let mut plane = ControlPlane::connect(site, site.sizes.pods, WATCHERS, 1).await?;
+/// Creates the objects, then runs whole cycles until the window has passed. Without a `rate` of
+/// updates per second, the clients send as fast as they can.
+pub async fn measure(site: &Site<'_>, objects: Objects, rate: Option<u32>) -> Result<Vec<Figure>> {
+    let watchers = match objects {
+        Objects::Pods => site.endpoints.len() as u64,
+        Objects::Short => 5,
+    };
+    let mut plane = ControlPlane::connect(site, (objects, site.sizes.pods), watchers, 1).await?;
     plane.create_objects().await?;
+    plane.progress.pace.set(rate.map(|rate| (Instant::now(), Duration::from_secs(1) / rate)));
     let before = site.sample()?;
     let start = Instant::now();
     while start.elapsed() < site.sizes.window {
@@ -61,7 +75,10 @@ pub async fn measure(site: &Site<'_>) -> Result<Vec<Figure>> {
     let latencies = plane.progress.latencies.borrow();
     let updates = latencies.len() as f64;
     Ok(vec![
-        Figure::rate("updates/s", updates / seconds),
+        match rate {
+            None => Figure::rate("updates/s", updates / seconds),
+            Some(_) => Figure::new("slowest update", latencies.max() as f64, micros),
+        },
         Figure::new("CPU µs per update", cpu_micros / updates, short),
         Figure::new("update p99", latencies.value_at_quantile(0.99) as f64, micros),
         Figure::new("failed requests", plane.progress.failed.get() as f64, count),
@@ -72,7 +89,8 @@ pub async fn measure(site: &Site<'_>) -> Result<Vec<Figure>> {
 /// without compactions, then while each cycle compacts an equal part of those older versions.
 pub async fn measure_stored(site: &Site<'_>, revisions: &[i64]) -> Result<Vec<Figure>> {
     let (pods, newest) = (revisions.len() as i64, revisions.iter().copied().max().unwrap_or(1));
-    let mut plane = ControlPlane::connect(site, pods as u64, STORED_WATCHERS, newest).await?;
+    let objects = (Objects::Pods, pods as u64);
+    let mut plane = ControlPlane::connect(site, objects, STORED_WATCHERS, newest).await?;
     plane.updaters.iter_mut().for_each(|updater| updater.adopt_stored(revisions));
     let warm_up = [Beside::Nothing];
     plane.rate(&warm_up).await?;
@@ -115,7 +133,7 @@ struct ControlPlane {
 impl ControlPlane {
     async fn connect(
         site: &Site<'_>,
-        pods: u64,
+        (objects, pods): (Objects, u64),
         watchers: u64,
         first_revision: i64,
     ) -> Result<ControlPlane> {
@@ -137,7 +155,7 @@ impl ControlPlane {
         for (n, endpoint) in (0..CONNECTIONS).zip(endpoints.iter().cycle()) {
             let connection = Connection::open_with(endpoint, options).await?;
             let own = n * pods / CONNECTIONS..(n + 1) * pods / CONNECTIONS;
-            updaters.push(Updater::new(connection, Rc::clone(&progress), own));
+            updaters.push(Updater::new(connection, Rc::clone(&progress), objects, own));
         }
         let cycle_updates = site.sizes.cycle_updates;
         Ok(ControlPlane {

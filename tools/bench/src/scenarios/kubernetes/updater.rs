@@ -5,7 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::LazyLock;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hdrhistogram::Histogram;
@@ -15,7 +15,7 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse};
 
-use super::stored_key;
+use super::{Objects, stored_key};
 use crate::connection::{CallId, Connection};
 use crate::error::Result;
 use crate::limits::{histogram, micros};
@@ -44,12 +44,14 @@ pub struct Progress {
     pub failed: Cell<u64>,
     /// Microseconds of each successful update.
     pub latencies: RefCell<Histogram<u64>>,
+    /// The start of the next update and the time between two, unless they start at once.
+    pub pace: Cell<Option<(Instant, Duration)>>,
 }
 
 impl Progress {
     pub fn new(revision: i64) -> Progress {
-        let latencies = histogram().into();
-        Progress { remaining: 0.into(), revision: revision.into(), failed: 0.into(), latencies }
+        let (latencies, (remaining, failed, pace)) = (histogram().into(), Default::default());
+        Progress { remaining, revision: revision.into(), failed, latencies, pace }
     }
 
     pub fn count_failure(&self) {
@@ -60,7 +62,8 @@ impl Progress {
 #[derive(Clone, Copy)]
 enum Kind {
     Pod,
-    /// A pod of a filled store, at its full length.
+    ShortPod,
+    /// A pod of a filled store.
     StoredPod,
     /// The Lease object that a kubelet updates as its heartbeat.
     NodeLease,
@@ -82,7 +85,7 @@ impl Object {
         let id = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let pod = format!("team-{:02}/checkout-service-{id:016x}", id % 50);
         let key = match kind {
-            Kind::Pod => format!("/registry/pods/{pod}"),
+            Kind::Pod | Kind::ShortPod => format!("/registry/pods/{pod}"),
             Kind::StoredPod => stored_key(number),
             Kind::NodeLease => format!("/registry/leases/kube-node-lease/worker-{id:016x}"),
             Kind::Event => format!("/registry/events/{pod}.{number:016x}"),
@@ -97,8 +100,8 @@ impl Object {
             SHORT_VALUES[(self.number + version) as usize % SHORT_VALUES.len()].slice(..len)
         };
         let (value, lease) = match self.kind {
-            Kind::Pod => (short(SHORT_POD_BYTES), 0),
-            Kind::StoredPod => (pod::encode(self.number, version).into(), 0),
+            Kind::ShortPod => (short(SHORT_POD_BYTES), 0),
+            Kind::Pod | Kind::StoredPod => (pod::encode(self.number, version).into(), 0),
             Kind::NodeLease => (short(512), 0),
             Kind::Event => (short(768), EVENT_LEASE),
         };
@@ -129,17 +132,25 @@ pub struct Updater {
 }
 
 impl Updater {
-    /// Takes the pods with these numbers, and their nodes: at least 16 of each.
-    pub fn new(connection: Connection, progress: Rc<Progress>, pods: Range<u64>) -> Updater {
-        let nodes = pods.clone().step_by(PODS_PER_NODE);
+    /// Takes the pods with these numbers, and the nodes of short ones: at least 16 of each.
+    pub fn new(
+        connection: Connection,
+        progress: Rc<Progress>,
+        objects: Objects,
+        pods: Range<u64>,
+    ) -> Updater {
+        let (kind, nodes) = match objects {
+            Objects::Pods => (Kind::Pod, 0..0),
+            Objects::Short => (Kind::ShortPod, pods.clone()),
+        };
+        let nodes = nodes.step_by(PODS_PER_NODE);
         let node_leases = nodes.map(|n| Object::new(Kind::NodeLease, n)).collect();
-        let pods = pods.map(|n| Object::new(Kind::Pod, n)).collect();
+        let pods = pods.map(|n| Object::new(kind, n)).collect();
         Updater { connection, progress, pods, node_leases, in_flight: HashMap::new() }
     }
 
-    /// Replaces all objects by the stored pods of the same numbers, which have these revisions.
+    /// Replaces all pods by the stored ones of the same numbers, which have these revisions.
     pub fn adopt_stored(&mut self, revisions: &[i64]) {
-        self.node_leases.clear();
         for pod in &mut self.pods {
             let revision = revisions[pod.number as usize];
             *pod = Object { revision, ..Object::new(Kind::StoredPod, pod.number) };
@@ -152,23 +163,30 @@ impl Updater {
         self.run(|_| new.pop()).await
     }
 
-    /// Updates objects until the cycle has no updates left. Of 20, one creates an event, five
-    /// update a Lease object and 14 a pod. Stored pods get all 20.
+    /// Updates objects until the cycle has no updates left.
     pub async fn update(&mut self) -> Result {
         // The revision at the start of the cycle keeps its events' keys apart from earlier ones.
         let cycle = self.progress.revision.get().unsigned_abs();
         let has_only_pods = self.node_leases.is_empty();
-        self.run(|updater| {
+        let next = |updater: &mut Updater| {
             let n = updater.progress.remaining.get().checked_sub(1)?;
             updater.progress.remaining.set(n);
+            // Of 20 short objects, one is a new event, five are Lease objects and 14 pods.
             match n % 20 {
                 _ if has_only_pods => updater.pods.pop_front(),
                 0 => Some(Object::new(Kind::Event, (cycle << 32) | n)),
                 slot if slot % 4 == 1 => updater.node_leases.pop_front(),
                 _ => updater.pods.pop_front(),
             }
-        })
-        .await
+        };
+        while let Some((start, interval)) = self.progress.pace.get()
+            && let mut object @ Some(_) = next(self)
+        {
+            self.progress.pace.set(Some((start + interval, interval)));
+            tokio::time::sleep_until(start.into()).await;
+            self.run(|_| object.take()).await?;
+        }
+        self.run(next).await
     }
 
     /// Updates each object that `next` returns, and waits for all responses.
@@ -210,7 +228,7 @@ impl Updater {
             object.revision = found.kvs.first().map_or(0, |kv| kv.mod_revision);
         }
         match object.kind {
-            Kind::Pod | Kind::StoredPod => self.pods.push_back(object),
+            Kind::Pod | Kind::ShortPod | Kind::StoredPod => self.pods.push_back(object),
             Kind::NodeLease => self.node_leases.push_back(object),
             Kind::Event => {}
         }
