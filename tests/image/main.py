@@ -142,7 +142,7 @@ def variant_runs_the_compose_example(image: Image) -> None:
     with image.member("", image.volume("example", "/var/lib/etcd"), *variables):
         require_refusal(image.command("put key value"), "user name is empty")
         run(*image.exec_command(["raft-kv", "status"], variables))
-    require_data("example", owner=0)
+    require_data("example")
 
 
 def require_refusal(command: list[str], message: str) -> None:
