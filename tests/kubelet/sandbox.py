@@ -72,7 +72,9 @@ def confine(writable: Path, own: Path) -> None:
         path, none = CGROUPS / kind.removeprefix("name="), "none," * kind.startswith("name=")
         cgroups += [f"mkdir {path}", f"mount -n -t cgroup -o {none}{kind} cgroup {path}"]
     mounts = [line.split()[1] for line in Path("/proc/self/mounts").read_text().splitlines()]
-    others = {path for path in mounts if not f"{path}/".startswith(("/proc/", "/sys/", "/dev/"))}
+    # The mounts below these folders are hidden or replaced next, and may be hidden already.
+    replaced = ("/proc/", "/sys/", "/dev/", "/etc/", "/var/", "/run/")
+    others = {path for path in mounts if not f"{path}/".startswith(replaced)}
     shell(
         f"mount -n --bind '{writable}' '{writable}'",
         *(f"mount -n -o remount,bind,ro '{path}'" for path in others - {str(writable)}),
