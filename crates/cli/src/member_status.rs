@@ -1,12 +1,12 @@
 //! The command `member status`: the state of members, their health, and how far they are behind.
 
 use proto::members::{HealthReport, Lag, MemberState, MemberStatus};
-use raft_kv_client::Client;
+use raft_kv_client::{Client, Error};
 
 use crate::answer::Format;
 use crate::failure::Failure;
 use crate::json::{self, Object};
-use crate::observers::{Observers, report_of, sees_all};
+use crate::observers::{Observers, has_quorum, report_of, sees_all};
 use crate::session::Session;
 use crate::stdio::print_error;
 use crate::table::{Table, size};
@@ -18,7 +18,10 @@ pub(crate) async fn show(session: &Session) -> Result<(), Failure> {
     let (client, _) = Observers::new(session)?.ask(false, sees_all).await?;
     let mut status = client.member_status().await?;
     omit_long_gone(&mut status.members);
-    let report = report_of(&client, false).await?;
+    let report = tested_report(&client).await?;
+    if let Some(report) = &report {
+        withdraw_claims(&mut status.members, report);
+    }
     let rows = status.members.iter().map(|status| Row { status, report: report.as_ref() });
     let cells = |row: Row| {
         let leads = if row.status.id == status.leader { " (leader)" } else { "" };
@@ -41,6 +44,30 @@ pub(crate) async fn show(session: &Session) -> Result<(), Failure> {
         print_error(format_args!("Summary: {}", report.summary));
     }
     Ok(())
+}
+
+/// Returns the health report. If its member seems able to commit an entry, the cluster is tested with
+/// one, because the members' own reports do not show a fault that has just begun in an idle cluster.
+async fn tested_report(client: &Client) -> Result<Option<HealthReport>, Error> {
+    let can_commit = |report: &HealthReport| {
+        let mut own = report.members.iter().filter(|member| member.id == report.member_id);
+        has_quorum(report) && own.all(|member| member.ailment.is_empty())
+    };
+    match report_of(client, false).await? {
+        Some(report) if can_commit(&report) => report_of(client, true).await,
+        report => Ok(report),
+    }
+}
+
+/// Removes the time of 0 from unhealthy members, because tools wait for it before they stop another.
+fn withdraw_claims(members: &mut [MemberStatus], report: &HealthReport) {
+    for member in members {
+        let is_ailing =
+            report.members.iter().any(|it| it.id == member.id && !it.ailment.is_empty());
+        if let Some(lag) = member.lag.as_mut().filter(|_| is_ailing) {
+            lag.milliseconds = lag.milliseconds.filter(|time| *time > 0);
+        }
+    }
 }
 
 /// Keeps the last [`GONE_SHOWN_MAX`] of the members that are gone, which the server lists in the order

@@ -54,7 +54,9 @@ fn stalled_disks_of_an_idle_cluster_show_in_every_signal() {
         let cluster = led_by_first().await;
         let [leader, second, third] = &cluster.members[..] else { unreachable!() };
         tolerates(leader, 1.0).await;
-        freeze(third);
+        let first_status = freeze(third);
+        let is_fine = first_status.contains("m3, voter, up to date");
+        assert!(first_status.contains("m3, voter, ") && !is_fine, "{first_status}");
         third.says(&format!("this member is unhealthy: {CAUSE}"), 0).await;
         leader.says(&format!("m3: {CAUSE}"), 0).await;
         for path in ["/readyz", "/health"] {

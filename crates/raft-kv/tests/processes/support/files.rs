@@ -49,10 +49,11 @@ pub fn damage(dir: &Path, rng: &mut SplitMix64) -> String {
 }
 
 /// Stalls the disk's thread of an idle member without root: `member status` causes a probe, which
-/// opens a named pipe.
-pub fn freeze(member: &Member) {
+/// opens a named pipe. Returns the output of that command.
+pub fn freeze(member: &Member) -> String {
     let (lock, pipe) = (member.files_dir().join("LOCK"), member.folder.join("pipe"));
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     fs::rename(pipe, lock).unwrap();
-    raft_kv(&format!("--endpoints={} member status", member.endpoint())).run();
+    let status = raft_kv(&format!("--endpoints={} member status", member.endpoint())).run();
+    String::from_utf8(status.stdout).unwrap()
 }
