@@ -2,6 +2,9 @@
 //!
 //! A hash would stop the writes of an etcd member while it scans all keys.
 
+mod pace;
+
+use self::pace::Pace;
 use crate::comparison::is_same;
 use crate::error::Error;
 use crate::host::Connection;
@@ -18,12 +21,7 @@ use wire::log::follow_report::Finding;
 
 const PAGE_KEYS: usize = 1000;
 const PAGE_BYTES: usize = 1 << 20;
-const PAGE_PAUSE: Duration = Duration::from_secs(1);
 const PASS_PAUSE: Duration = Duration::from_secs(30);
-/// The time that later passes take for each KiB, so that an idle standby causes little traffic.
-const LATER_KIB_PAUSE: Duration = Duration::from_secs(4);
-/// The time after which a later pass continues at full speed.
-const LATER_PASS_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The bytes of a response for each key, beside the key and its value.
 const KEY_OVERHEAD: usize = 24;
 
@@ -34,32 +32,23 @@ pub(crate) async fn sample(
     source: &Source<impl Connection>,
     session: u64,
 ) -> Result<Infallible, Error> {
-    let (mut kib_pause, mut pause) = (Duration::ZERO, PAGE_PAUSE);
+    let mut pace = Pace::default();
     loop {
         let first = member.state().store.revision().0;
-        let (mut next, mut pass_bytes) = (Some(Bytes::from_static(b"\0")), 0);
-        let deadline = Instant::now() + LATER_PASS_MAX;
+        let (mut next, began) = (Some(Bytes::from_static(b"\0")), Instant::now());
         while let Some(key) = next {
-            sleep(pause).await;
+            sleep(pace.pause()).await;
             let bytes;
             (next, bytes) = compare_page(member, source, key).await?;
-            pass_bytes += bytes;
-            // The store may have grown since the pass that has set the pace.
-            let left = deadline.saturating_duration_since(Instant::now());
-            pause = PAGE_PAUSE.max(left.min(kib_pause * kib(bytes)));
+            pace.note_page(bytes, began.elapsed());
         }
-        kib_pause = LATER_KIB_PAUSE.min(LATER_PASS_MAX / kib(pass_bytes).max(1));
-        pause = PAGE_PAUSE.max(kib_pause * kib(pass_bytes.min(PAGE_BYTES)));
+        pace.end_pass();
         let cluster = member.state().cluster;
         if !cluster.following.is_verified || cluster.following.verified < first {
             report(member, session, Finding::Verified(first)).await?;
         }
         sleep(PASS_PAUSE).await;
     }
-}
-
-fn kib(bytes: usize) -> u32 {
-    u32::try_from(bytes >> 10).unwrap_or(u32::MAX)
 }
 
 /// Compares the page that begins with a key. Returns the key at which to continue, if any, and the
