@@ -5,6 +5,7 @@
 
 mod bitnami;
 
+use server::ServerName;
 use server::settings::flags::{self, Invocation};
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
@@ -64,9 +65,8 @@ fn check_own_default(words: &[OsString]) -> Result<(), String> {
         return Ok(());
     }
     let current = std::env::current_dir().unwrap_or_default();
-    let extension = if is_etcd { "etcd" } else { "raft-kv" };
-    let own = current.join(format!("{}.{extension}", given.value("name")));
-    check_no_other_data(&own, &current)
+    let server = if is_etcd { ServerName::Etcd } else { ServerName::RaftKv };
+    check_no_other_data(&current.join(server.default_data_dir(given.value("name"))), &current)
 }
 
 /// Chooses the data directory of a member that is given none: [`DATA`], Bitnami's, that of etcd's
