@@ -192,6 +192,31 @@ fn sole_old_etcd_is_taken_over_with_every_write_or_refused() {
     }
 }
 
+#[test]
+#[ignore = "needs Go, and root for a mount namespace"]
+fn sole_etcd_on_a_short_disk_is_refused_and_unchanged() {
+    block_on(async {
+        let mut cluster = start_etcd(1, peer::program()).await;
+        succeeds(&cluster, "put key kept");
+        let saved = cluster.folder().join("saved");
+        let member = &mut cluster.members[0];
+        member.terminate();
+        member.copy_data_dir(&saved);
+        let script = r#"data=$1; shift
+            mount -t tmpfs -o size=512m,mode=700 none "$data" && cp -aT "$0" "$data" || exit
+            fallocate -l $(($(df --output=avail -k "$data" | tail -1) - 1024))K "$data/filler"
+            "$@"; status=$?
+            diff -r -x filler "$0" "$data" && touch "$0.same"
+            exit $status"#;
+        let [saved, data] = [saved, member.data_dir()].map(|it| it.display().to_string());
+        let wrapper = ["unshare", "--mount", "sh", "-c", script, &saved, &data];
+        member.wrapper = wrapper.map(str::to_owned).into();
+        run_as_raft_kv(member);
+        is_refused(member, "are free; enlarge the volume").await;
+        assert!(Path::new(&format!("{saved}.same")).exists(), "{}", member.log());
+    });
+}
+
 /// Kills the member at the nth of some system calls. Returns false if it has served before.
 async fn is_killed_at(member: &mut Member, calls: &str, nth: usize) -> bool {
     let (trace, inject) =
