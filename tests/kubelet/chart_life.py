@@ -48,6 +48,7 @@ def scale(folder: Path) -> None:
     with writer.step("scaled: from 5 to 3"):
         release.helm("upgrade", "replicas=3,confirmScaleDownTo=3")
         release.wait_for_pods(3)
+        require_refusal(release.command("upgrade", "podLabels.a=b"), "Finish scaling down first")
         for ordinal in (4, 3):
             release.client(f"member remove {release.name}-{ordinal}")
         run(f"kubectl delete pvc data-{release.name}-3 data-{release.name}-4")

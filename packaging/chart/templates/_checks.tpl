@@ -85,7 +85,12 @@
 {{- if and (lt $replicas $current) (not $ready) (include "raft-kv.founders" .) }}
   {{- fail (printf "the install has not completed, and its pods wait for %d members. To have fewer, run `helm uninstall`, delete the PersistentVolumeClaims data-%s-*, and install again" $current $name) }}
 {{- end }}
-{{- $members := add (min $replicas $current) $going }}
+{{- /* The claim of a pod that was scaled down stands for its member, which counts until it is removed. */}}
+{{- $leftClaims := list }}
+{{- range $claim := include "raft-kv.existingClaims" . | splitList " " | compact }}
+  {{- if ge (splitList "-" $claim | last | int) $current }}{{ $leftClaims = append $leftClaims $claim }}{{ end }}
+{{- end }}
+{{- $members := add (min $replicas $current) $going (len $leftClaims) }}
 {{- $quorum := add1 (div $members 2) }}
 {{- /* A rolling update ignores the disruption budget. It begins with the last pod, and waits until that is ready. */}}
 {{- $isChanged := ne (dig "metadata" "annotations" "raft-kv/pod-checksum" "" $set) (include "raft-kv.memberPod" . | sha256sum) }}
@@ -95,6 +100,9 @@
 {{- end }}
 {{- if and (ge $ready $quorum) (lt (sub $staying $restarting) $quorum) (ne .Release.Revision (int .Values.skipQuorumCheckInRevision)) }}
   {{- $advice := ternary "Lower replicas in smaller steps and with no other change, or run `raft-kv member remove` first" "Repair the member that is not ready first" (gt $going 0) }}
+  {{- if $leftClaims }}
+    {{- $advice = printf "Finish scaling down first: run `raft-kv member remove` for the pods that are gone, then `kubectl delete pvc %s`" (join " " $leftClaims) }}
+  {{- end }}
   {{- fail (printf "this upgrade would cost the quorum: %d of %d members are ready, and it stops %d. %s. To accept an outage, as for a repair, set skipQuorumCheckInRevision=%d" $ready $members (add $going $restarting) $advice .Release.Revision) }}
 {{- end }}
 {{- end }}
