@@ -238,7 +238,11 @@ impl World {
             machine.following.generation() > 0 && !is_trial,
             was_claiming.then(Instant::now).or(record.claimed_at),
         );
-        life.newest.take_if(|newest| *newest == side);
+        let [replaced, other] = [side, side.other()].map(|it| self.cluster(it).following());
+        let generation = machine.following.generation();
+        let outranks = life.is_rewound && !is_trial && generation > other.generation();
+        life.newest.take_if(|newest| *newest == side || outranks);
+        life.is_rewound |= life.newest.is_none() && generation < replaced.generation();
         (life.may_overlap, life.is_cutover_overruled) = (true, true);
         life.restored_at = Some(Instant::now());
         drop(life);

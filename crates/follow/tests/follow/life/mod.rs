@@ -39,6 +39,9 @@ pub struct Life {
     changes: Vec<Instant>,
     /// The time of the last restore, while the two clusters may still differ because of it.
     restored_at: Option<Instant>,
+    /// Whether a restore has lowered the highest generation. Older backups may then outrank later
+    /// promotions, and no cluster can tell.
+    is_rewound: bool,
     /// Whether both clusters have the feature level of identities.
     has_identities: bool,
     /// Whether a cluster was detached or has withdrawn, since one of them last began to follow.
