@@ -127,9 +127,11 @@ impl World {
         let (cluster, other) = (self.cluster(side), self.cluster(side.other()));
         let is_forced = self.life().side(side).orders.contains(&Order::ForcedTakeOver);
         let is_current = before.follows() && before.difference().is_none();
+        // A successor that has withdrawn is no source any more, and `follow unfence` takes back.
+        let has_successor = before.successor().is_some() && !self.life().has_left;
         let is_in_contact = before.counterpart() == other.id.get()
             && !before.is_stopped
-            && (before.follows() || before.successor().is_some())
+            && (before.follows() || has_successor)
             && self.accepts_writes(side.other())
             && self.is_steady_for(CONTACT_TIME)
             && self.is_linked(side);
