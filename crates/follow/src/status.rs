@@ -308,7 +308,8 @@ fn next_step_when_fenced(
         Some(it) if it.common_revision == revision => {
             "run `raft-kv follow start`, which checks that the successor has all data. If a restore \
              has made them differ, run `raft-kv follow restart`, which discards this cluster's data. \
-             To make this cluster primary instead, run `raft-kv follow promote --source-lost --force`"
+             To make this cluster primary instead, run `raft-kv follow promote --source-lost --force`, \
+             or `raft-kv follow unfence` if the successor has withdrawn"
         }
         Some(_) => {
             "keep this cluster's own writes with `raft-kv snapshot save`, and then run `raft-kv \
