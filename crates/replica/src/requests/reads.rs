@@ -20,6 +20,24 @@ struct Waiter {
     first: ReadId,
 }
 
+/// The latest round of this leader.
+#[derive(Debug, Default)]
+struct Round {
+    number: Option<u64>,
+    began_at: Duration,
+    /// The time from which the next round may overlap it.
+    shared_until: Duration,
+}
+
+impl Round {
+    /// Two rounds may take twice the sharing time together. So a read need not wait behind a lone
+    /// round, such as that of a health check, and rounds are no more frequent on average.
+    fn next(&self, number: Option<u64>, now: Duration) -> Round {
+        let shared_until = now.min(self.began_at + SHARING_TIME) + SHARING_TIME;
+        Round { number, began_at: now, shared_until }
+    }
+}
+
 /// All reads of this member. Those that arrive during a confirmation share the next one.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
@@ -29,8 +47,7 @@ pub(crate) struct Reads {
     asked: BTreeMap<ReadId, Vec<Waiter>>,
     /// The time of the newest confirmation in `asked`.
     asked_at: Duration,
-    /// The latest round of this leader, and the time at which it began.
-    round: (Option<u64>, Duration),
+    round: Round,
     /// Whether a confirmation is due for the reads in `confirmed`.
     is_repeat_due: bool,
     /// Confirmed, but not applied that far yet.
@@ -48,8 +65,8 @@ impl Reads {
 
     /// Asks consensus to confirm the reads that wait, unless they should wait for more.
     pub(crate) fn ask(&mut self, node: &mut Node) {
-        let is_slow = |since: Duration| self.now >= since + SHARING_TIME;
-        let may_overlap = is_slow(self.asked_at) && self.asked.len() < READ_ROUNDS_MAX;
+        let is_slow = self.now >= self.asked_at + SHARING_TIME;
+        let may_overlap = is_slow && self.asked.len() < READ_ROUNDS_MAX;
         let id = ReadId(self.last_id + 1);
         if (!self.waiting.is_empty() || self.is_repeat_due)
             && (self.asked.is_empty() || may_overlap)
@@ -58,19 +75,19 @@ impl Reads {
             (self.last_id, self.asked_at, self.is_repeat_due) = (id.0, self.now, false);
             self.asked.insert(id, std::mem::take(&mut self.waiting));
         }
-        if self.round.0 != node.read_round() {
-            self.round = (node.read_round(), self.now);
-        } else if is_slow(self.round.1) {
+        if self.round.number != node.read_round() {
+            self.round = self.round.next(node.read_round(), self.now);
+        }
+        if self.now >= self.round.shared_until {
             node.overlap_reads();
         }
     }
 
     /// Returns the time at which reads stop waiting for more, if that is still to come.
     pub(crate) fn due_at(&self, node: &Node) -> Option<Duration> {
-        let own = (!self.waiting.is_empty()).then_some(self.asked_at);
-        let as_leader = node.may_overlap_reads().then_some(self.round.1);
-        let due = own.into_iter().chain(as_leader).map(|since| since + SHARING_TIME);
-        due.filter(|at| *at > self.now).min()
+        let own = (!self.waiting.is_empty()).then_some(self.asked_at + SHARING_TIME);
+        let as_leader = node.may_overlap_reads().then_some(self.round.shared_until);
+        own.into_iter().chain(as_leader).filter(|at| *at > self.now).min()
     }
 
     /// Asks again for confirmed reads that still wait after `interval`. Their index may be one that the
@@ -129,5 +146,22 @@ impl Reads {
             over.extend(list.extract_if(.., |waiter| is_over(waiter)).map(|w| w.request));
         }
         over
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lone_round_delays_no_read_and_frequent_rounds_are_shared() {
+        let ms = Duration::from_millis;
+        let shared_until = |beginnings: &[u64]| {
+            let next = |round: Round, at: &u64| round.next(Some(*at), ms(*at));
+            beginnings.iter().fold(Round::default(), next).shared_until
+        };
+        assert!(shared_until(&[100, 129]) <= ms(129));
+        assert_eq!(shared_until(&[100, 129, 130]), ms(135));
+        assert_eq!(shared_until(&[100, 129, 130, 135]), ms(140));
     }
 }
