@@ -8,6 +8,8 @@ use std::collections::VecDeque;
 
 /// The largest length at which a piece is complete.
 const PIECE_BYTES: usize = 32 << 10;
+/// The usual length of a pair's numbers, tags and lengths.
+const PAIR_BYTES: usize = 32;
 /// The numbers of the fields `KeyValue.key` and `KeyValue.value`.
 const KEY: u32 = 1;
 const VALUE: u32 = 5;
@@ -63,6 +65,13 @@ impl Pieces {
     pub fn put_start(&mut self, field: u32, len: usize) {
         encode_key(field, WireType::LengthDelimited, &mut self.last);
         encode_varint(len as u64, &mut self.last);
+    }
+
+    /// Allocates the memory for these pairs at once, because growing would copy them again.
+    pub fn reserve_for(&mut self, kvs: &[KeyValue]) {
+        let copied = |bytes: &Bytes| if bytes.len() < self.piece_bytes { bytes.len() } else { 0 };
+        let bytes = kvs.iter().map(|kv| copied(&kv.key) + copied(&kv.value) + PAIR_BYTES).sum();
+        self.last.reserve(bytes);
     }
 
     /// Appends a field that holds a key-value pair. Its fields stay in the order of their numbers,

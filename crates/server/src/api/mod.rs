@@ -29,6 +29,7 @@ mod monitor;
 mod outcome;
 mod overview;
 mod own_part;
+mod pages_ahead;
 mod parts;
 mod piece_turns;
 mod piecewise;

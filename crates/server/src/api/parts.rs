@@ -57,6 +57,7 @@ impl Part {
 /// Encodes keys whose values were read as the field with this number.
 pub(super) fn encode_keys(pieces: &mut Pieces, field: u32, page: Page) {
     let mut page = page.into_response();
+    pieces.reserve_for(&page.kvs);
     page.kvs.drain(..).for_each(|kv| pieces.put_key_value(field, kv));
     pieces.put_fields(&page);
 }

@@ -4,11 +4,10 @@
 //! measure them, and the network thread a second time to send them. Both read the same view.
 
 use super::access::authorize;
+use super::pages_ahead::{PagesAhead, ReadPage};
 use super::parts::{self, Measured};
 use super::piece_turns::next_turn;
-use super::range_pages::page_keys;
 use super::reads::{Read, estimate};
-use super::values::read_for;
 use crate::base::limits::{ANSWER_PIECE_BYTES, HELD_KEYS_MIN};
 use crate::base::workers::Length;
 use crate::node::shared::Shared;
@@ -16,7 +15,7 @@ use crate::rpc::call::{Call, Responses, status};
 use proto::etcdserverpb as pb;
 use replica::Actor;
 use std::sync::Arc;
-use store::{HasValues, Hold, IsWanted, LazyKeys, LazyOutcome, Op, Revision, Txn, View};
+use store::{Hold, IsWanted, LazyKeys, LazyOutcome, Op, Revision, Txn, View};
 use tonic::Status;
 use watchers::{Piece, Pieces};
 
@@ -167,11 +166,13 @@ async fn send(
     responses.start_message(measured.len).await?;
     let mut pieces = Pieces::new(piece_bytes);
     for mut part in measured.parts {
-        while let Some((field, mut page)) =
-            part.next(&mut pieces, page_keys(piece_bytes), piece_bytes)
+        let mut pages = PagesAhead::default();
+        while let Some(ReadPage { field, page, owns_values, charge: _charge }) = pages
+            .next(&mut part, (&mut pieces, piece_bytes), responses)
+            .await
+            .map_err(status::unreadable)?
         {
-            pieces.owns_values = page.unread_bytes() > 0;
-            let page = read_for(responses, page).await.map_err(status::unreadable)?;
+            pieces.owns_values = owns_values;
             parts::encode_keys(&mut pieces, field, page);
             send_complete(&mut pieces, responses).await?;
             // Small pieces cost several times the CPU time, so they end with the shortage.

@@ -4,7 +4,7 @@
 use super::access::authorize;
 use super::outcome;
 use super::range_pages::{RangePages, is_plain};
-use super::values::with_values;
+use super::values::{GET_VALUES_MAX, with_values};
 use crate::base::limits::{
     INLINE_ANSWER_BYTES_MAX, MEDIUM_ANSWER_BYTES_MAX, MEDIUM_READ_KEYS_MAX, NESTED_READ_KEYS_MAX,
     NESTED_READ_OPS_MAX, RANGE_PAGE_KEYS, SHORT_READ_KEYS_MAX,
@@ -93,7 +93,7 @@ impl Shared {
             Read::Txn(_) => None,
         };
         match short {
-            Some(Ok(found)) if call.prefers_pieces(found.payload_bytes()) => {
+            Some(Ok(found)) if found.is_list() || call.prefers_pieces(found.payload_bytes()) => {
                 let length = read.value_length(0);
                 self.read_piecewise(call, actor, read, length);
             }
@@ -160,6 +160,13 @@ enum Found {
 }
 
 impl Found {
+    /// Returns whether it has many long values. In pieces, reading and encoding them overlaps with
+    /// sending, and needs no fresh memory.
+    fn is_list(&self) -> bool {
+        matches!(self, Found::Range(found) if found.kvs.len() > GET_VALUES_MAX
+            && found.payload_bytes() > INLINE_ANSWER_BYTES_MAX)
+    }
+
     fn payload_bytes(&self) -> usize {
         match self {
             Found::Range(found) => found.payload_bytes(),

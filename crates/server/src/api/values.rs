@@ -12,7 +12,7 @@ use store::{Command, HasValues, Purpose, Unreadable, ValueRequest};
 use tonic::Status;
 
 /// A result with more unread values is a scan, which evicts nothing from the cache.
-const GET_VALUES_MAX: usize = 4;
+pub(super) const GET_VALUES_MAX: usize = 4;
 
 /// Calls `next` with a result of a call once its values are read: at once, if they are in memory.
 #[inline]

@@ -407,7 +407,11 @@ pub const INLINE_ANSWER_BYTES_MAX: usize = 1 << 20;
 pub const MEDIUM_ANSWER_BYTES_MAX: usize = CONNECTION_UNSENT_BYTES_MAX;
 /// Bytes of a streamed message that are handed to HTTP/2 at once.
 pub const ANSWER_PIECE_BYTES: usize = 64 << 10;
-/// The same for a client whose share of a budget has no room for such a piece.
+/// Pages of a long response whose values are read from the disk at once, and the bytes of each. One
+/// response thus leaves threads for other scans.
+pub const READ_AHEAD_PAGES: usize = 3;
+pub const READ_AHEAD_PAGE_BYTES: usize = 128 << 10;
+/// Bytes of a piece for a client whose share of a budget has no room for a full one.
 pub const SMALL_PIECE_BYTES: usize = 2 << 10;
 /// Encoded fields of so many bytes are shared by the messages that have them: to copy less costs less than that.
 pub const SHARED_FIELDS_BYTES_MIN: usize = 4 << 10;
