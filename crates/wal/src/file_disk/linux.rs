@@ -77,6 +77,14 @@ pub(super) fn forget_cached(file: &File) {
     let _ = fadvise(file, 0, None, Advice::DontNeed);
 }
 
+/// Advises the kernel to read the neighbours of a value, which a list needs soon in another order.
+pub(super) fn read_around(file: &File, offset: u64) {
+    // Even a cloud's disk takes hardly longer for this than for one block.
+    const WINDOW_BYTES: u64 = 32 << 10;
+    let start = offset - offset % WINDOW_BYTES;
+    let _ = fadvise(file, start, std::num::NonZeroU64::new(WINDOW_BYTES), Advice::WillNeed);
+}
+
 /// Fills `buffer` from the page cache, and returns false if that would have to wait for the disk.
 pub(super) fn read_cached(file: &File, buffer: &mut [u8], offset: u64) -> Result<bool, Errno> {
     let len = buffer.len();

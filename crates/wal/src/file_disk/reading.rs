@@ -50,11 +50,10 @@ impl FileDisk {
                 (Arc::clone(&self.directory), name.to_owned(), piece.len());
             let read = move || {
                 let flags = OFlags::RDONLY | OFlags::CLOEXEC;
-                read_aligned(
-                    &openat(&directory.handle, owned, flags, Mode::empty())?.into(),
-                    len,
-                    offset,
-                )
+                let file = openat(&directory.handle, owned, flags, Mode::empty())?.into();
+                #[cfg(target_os = "linux")]
+                super::linux::read_around(&file, offset);
+                read_aligned(&file, len, offset)
             };
             piece.copy_from_slice(&self.within(VALUE_TIMEOUT, name, read)?[..len]);
         }
