@@ -63,6 +63,11 @@ pub async fn measure(site: &Site<'_>, objects: Objects, rate: Option<u32>) -> Re
     };
     let mut plane = ControlPlane::connect(site, (objects, site.sizes.pods), watchers, 1).await?;
     plane.create_objects().await?;
+    if rate.is_some() {
+        // The window has few cycles, and the first compaction should have history to remove.
+        plane.cycle(Beside::Nothing).await?;
+        plane.progress.latencies.borrow_mut().reset();
+    }
     plane.progress.pace.set(rate.map(|rate| (Instant::now(), Duration::from_secs(1) / rate)));
     let before = site.sample()?;
     let start = Instant::now();
