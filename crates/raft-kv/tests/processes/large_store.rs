@@ -89,7 +89,7 @@ impl Data {
     async fn assert_ranges(self, connection: &Connection) {
         let listed = 24 * MIB / self.value_bytes;
         let singles = (0..self.keys).step_by(self.keys / 50).map(|number| (number, 1));
-        for (first, limit) in singles.chain([(7, 3), (self.keys / 3, listed)]) {
+        for (first, limit) in singles.chain([(7, 3), (self.keys / 3, listed), (20, listed / 8)]) {
             let range = pb::RangeRequest { key: key(first), limit: limit as i64, ..all_keys() };
             let kvs = connection.range(range).await.unwrap().kvs;
             assert!(

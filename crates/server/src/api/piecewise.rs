@@ -11,7 +11,7 @@ use super::reads::{Read, estimate};
 use crate::base::limits::{ANSWER_PIECE_BYTES, HELD_KEYS_MIN};
 use crate::base::workers::Length;
 use crate::node::shared::Shared;
-use crate::rpc::call::{Call, Responses, status};
+use crate::rpc::call::{Call, Responses, Stage, status};
 use proto::etcdserverpb as pb;
 use replica::Actor;
 use std::sync::Arc;
@@ -190,8 +190,10 @@ async fn send(
 
 async fn send_complete(pieces: &mut Pieces, responses: &mut Responses) -> Result<(), Status> {
     while let Some(piece) = pieces.pop() {
+        responses.enter(Stage::Queue);
         send_piece(piece, responses).await?;
         next_turn(responses.budget.account.holder().user).await;
+        responses.enter(Stage::Apply);
     }
     Ok(())
 }

@@ -4,12 +4,12 @@ use raft_kv_client::monitor_api::TopRequest;
 use raft_kv_client::{Client, Get, Watch};
 use serde_json::json;
 
-use crate::support::block_on;
-use crate::support::cluster::{Cluster, Kind};
+use crate::support::cluster::{Cluster, Kind, connect};
 use crate::support::command::{assert_prints, client};
 use crate::support::http1::{Http, base64};
 use crate::support::reports::{metrics, sum};
-use crate::support::store::until;
+use crate::support::store::{self, until};
+use crate::support::{block_on, http2};
 
 #[test]
 fn metrics_follow_requests_and_failures_and_a_slow_quorum_is_named() {
@@ -111,5 +111,27 @@ fn top_counts_requests_and_watchers_by_client_and_prefix() {
             assert_prints(&printed, true, &["1  127.0.0.1\n", "1  /quiet/\n"]);
         };
         tokio::select! { () = check => {}, () = busy => {} }
+    });
+}
+
+#[test]
+fn list_that_its_client_reads_slowly_is_not_blamed_on_the_member() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let member = &cluster.members[0];
+        store::load(&connect(member), 300, 14_000, 0).await;
+        let slow = |cause| sum(member, &["raftkv_slow_requests_total", cause]);
+        let before = slow("queue");
+        let client = http2::Client::new(&member.endpoint()).await;
+        let head = http2::block(&http2::fields("/etcdserverpb.KV/Range"));
+        let (response, mut request) = client.begin(head).await.unwrap();
+        let list = prost::Message::encode_to_vec(&store::all_keys());
+        request.send_data(http2::framed(0, &list), true).unwrap();
+        let mut body = response.await.unwrap().into_body();
+        tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+        while let Some(part) = body.data().await {
+            body.flow_control().release_capacity(part.unwrap().len()).unwrap();
+        }
+        until("the list is counted", async || slow("queue") > before).await;
     });
 }

@@ -13,6 +13,7 @@ use crate::rpc::call::message::{Encoded, LongMessage, PREFIX_BYTES, put_prefix};
 use crate::rpc::call::message_batch::MessageBatch;
 use crate::rpc::call::record::Origin;
 use crate::rpc::call::sink::{Closed, Converter, Response, ResponseSink};
+use crate::rpc::call::slow::Stage;
 use crate::rpc::call::status;
 use bytes::{Bytes, BytesMut};
 use prost::Message;
@@ -130,6 +131,13 @@ impl Responses {
     /// Returns the method and the client, if the call is recorded.
     pub fn origin(&self) -> Option<Arc<Origin>> {
         self.origin.clone()
+    }
+
+    /// Notes what the call waits for from now on, for the log of slow requests.
+    pub fn enter(&self, stage: Stage) {
+        if let Some(record) = self.response.lock().as_mut().and_then(|it| it.record.as_mut()) {
+            record.enter(stage);
+        }
     }
 
     fn count_messages(&self, count: u64) {
