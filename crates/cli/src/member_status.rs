@@ -54,7 +54,12 @@ async fn tested_report(client: &Client) -> Result<Option<HealthReport>, Error> {
         has_quorum(report) && own.all(|member| member.ailment.is_empty())
     };
     match report_of(client, false).await? {
-        Some(report) if can_commit(&report) => report_of(client, true).await,
+        Some(report) if can_commit(&report) => report_of(client, true).await.or_else(|error| {
+            print_error(format_args!(
+                "Warning: a new fault may not show, because the test entry failed: {error}"
+            ));
+            Ok(Some(report))
+        }),
         report => Ok(report),
     }
 }
