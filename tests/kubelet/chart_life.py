@@ -51,6 +51,7 @@ def scale(folder: Path) -> None:
         require_refusal(release.command("upgrade", "podLabels.a=b"), "Finish scaling down first")
         for ordinal in (4, 3):
             release.client(f"member remove {release.name}-{ordinal}")
+        release.helm("upgrade")
         run(f"kubectl delete pvc data-{release.name}-3 data-{release.name}-4")
         release.verify(3)
     require(pods == set(release.pods()), "scaling restarted a member")

@@ -90,15 +90,17 @@
 {{- range $claim := include "raft-kv.existingClaims" . | splitList " " | compact }}
   {{- if ge (splitList "-" $claim | last | int) $current }}{{ $leftClaims = append $leftClaims $claim }}{{ end }}
 {{- end }}
-{{- $members := add (min $replicas $current) $going (len $leftClaims) }}
+{{- $fewest := add (min $replicas $current) $going }}
+{{- $members := add $fewest (len $leftClaims) }}
 {{- $quorum := add1 (div $members 2) }}
 {{- /* A rolling update ignores the disruption budget. It begins with the last pod, and waits until that is ready. */}}
 {{- $isChanged := ne (dig "metadata" "annotations" "raft-kv/pod-checksum" "" $set) (include "raft-kv.memberPod" . | sha256sum) }}
-{{- $restarting := ternary 1 0 (and $isChanged $isLastReady (gt $members 2)) }}
+{{- $restarting := ternary 1 0 (and $isChanged $isLastReady (gt $fewest 2)) }}
 {{- if and (lt $replicas $current) (ne $replicas (int .Values.confirmScaleDownTo)) }}
   {{- fail (printf "lowering replicas from %d to %d leaves members that still count for the quorum, until you run `raft-kv member remove` for each pod numbered %d or higher. See docs/helm.md, then set confirmScaleDownTo=%d" $current $replicas $replicas $replicas) }}
 {{- end }}
-{{- if and (ge $ready $quorum) (lt (sub $staying $restarting) $quorum) (ne .Release.Revision (int .Values.skipQuorumCheckInRevision)) }}
+{{- $mayServe := gt $ready (div $fewest 2) }}
+{{- if and $mayServe (add $going $restarting) (lt (sub $staying $restarting) $quorum) (ne .Release.Revision (int .Values.skipQuorumCheckInRevision)) }}
   {{- $advice := ternary "Lower replicas in smaller steps and with no other change, or run `raft-kv member remove` first" "Repair the member that is not ready first" (gt $going 0) }}
   {{- if $leftClaims }}
     {{- $advice = printf "Finish scaling down first: run `raft-kv member remove` for the pods that are gone, then `kubectl delete pvc %s`" (join " " $leftClaims) }}
