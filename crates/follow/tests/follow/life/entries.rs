@@ -146,6 +146,7 @@ impl World {
         self.note_promotion(side);
         let mut life = self.life();
         (life.may_overlap, life.is_cutover_overruled) = (true, true);
+        life.was_copy_promoted = before.detached_at() > 0;
         // It has never heard of the other cluster, or that was replaced by one with a new id.
         if before.counterpart() != other.id.get() {
             life.side(side).predecessor = None;
@@ -164,7 +165,7 @@ impl World {
     fn note_promotion(&self, side: Side) {
         self.cluster(side).end_tokens();
         let mut life = self.life();
-        life.newest = Some(side);
+        (life.newest, life.was_copy_promoted) = (Some(side), false);
         life.side(side).predecessor = Some(self.cluster(side).following().source);
         life.side(side).orders.clear();
         life.side(side).has_claim = true;
@@ -202,7 +203,7 @@ impl World {
             let common = own.successor().unwrap().common_revision;
             assert!(
                 common == 0
-                    || shared.iter().all(|it| *it <= common)
+                    || shared.iter().all(|it| *it <= common || life.was_copy_promoted)
                         && only_here.iter().all(|it| *it > common),
                 "the older cluster knows which revisions only it has: after {common}, {only_here:?}"
             );

@@ -42,6 +42,9 @@ pub struct Life {
     /// Whether a restore has lowered the highest generation. Older backups may then outrank later
     /// promotions, and no cluster can tell.
     is_rewound: bool,
+    /// Whether the last promotion was that of a detached copy, which does not know how far the other
+    /// cluster has followed it since.
+    was_copy_promoted: bool,
     /// Whether both clusters have the feature level of identities.
     has_identities: bool,
     /// Whether a cluster was detached or has withdrawn, since one of them last began to follow.
