@@ -10,9 +10,9 @@ use splitmix64::sized;
 
 use crate::support::cluster::{Cluster, Kind, Member, connect};
 use crate::support::command::{Run as _, assert_prints, raft_kv};
-use crate::support::files::freeze;
+use crate::support::files;
 use crate::support::http1::Http;
-use crate::support::kv::get_request;
+use crate::support::kv::{get_request, status};
 use crate::support::members::{run, succeeds, votes, with_key};
 use crate::support::reports::sum;
 use crate::support::running::Running;
@@ -47,6 +47,16 @@ async fn led_by_first() -> Cluster {
     cluster
 }
 
+/// Stalls a disk, and requests probes until that shows, because any write cancels a pending probe.
+async fn freeze(member: &Member) {
+    files::freeze(member);
+    until("the stall shows", async || {
+        Http::new(&member.endpoint()).post("/v3/raftkv/members/status", "{}");
+        sum(member, &["raftkv_member_ailment", "disk_stalled"]) == 1.0
+    })
+    .await;
+}
+
 #[test]
 fn stalled_disks_of_an_idle_cluster_show_in_every_signal() {
     block_on(async {
@@ -54,9 +64,12 @@ fn stalled_disks_of_an_idle_cluster_show_in_every_signal() {
         let cluster = led_by_first().await;
         let [leader, second, third] = &cluster.members[..] else { unreachable!() };
         tolerates(leader, 1.0).await;
-        let first_status = freeze(third);
-        let is_fine = first_status.contains("m3, voter, up to date");
-        assert!(first_status.contains("m3, voter, ") && !is_fine, "{first_status}");
+        // Only an entry shows a stall that has just begun, so the command must write one.
+        let last_index = async || status(&leader.endpoint()).await.unwrap().raft_index;
+        let before = last_index().await;
+        succeeds(&cluster, "member status");
+        assert!(last_index().await > before);
+        freeze(third).await;
         third.says(&format!("this member is unhealthy: {CAUSE}"), 0).await;
         leader.says(&format!("m3: {CAUSE}"), 0).await;
         for path in ["/readyz", "/health"] {
@@ -82,7 +95,7 @@ fn stalled_disks_of_an_idle_cluster_show_in_every_signal() {
         let mut wait = Running::start(&[third.endpoint()], "member wait m3");
         wait.prints(&format!("m3 (voter): {CAUSE}")).await;
 
-        freeze(second);
+        freeze(second).await;
         tolerates(leader, -1.0).await;
         assert!(page(leader, "/health").1.contains("no quorum"));
         // etcdctl's `endpoint health` relies on this call.

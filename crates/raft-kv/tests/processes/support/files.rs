@@ -8,7 +8,6 @@ use std::process::Command;
 use splitmix64::SplitMix64;
 
 use super::cluster::Member;
-use super::command::{Run as _, raft_kv};
 
 pub const SECTOR: usize = 512;
 
@@ -48,12 +47,9 @@ pub fn damage(dir: &Path, rng: &mut SplitMix64) -> String {
     }
 }
 
-/// Stalls the disk's thread of an idle member without root: `member status` causes a probe, which
-/// opens a named pipe. Returns the output of that command.
-pub fn freeze(member: &Member) -> String {
+/// Stalls the disk's thread of an idle member without root: its next probe opens a named pipe.
+pub fn freeze(member: &Member) {
     let (lock, pipe) = (member.files_dir().join("LOCK"), member.folder.join("pipe"));
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     fs::rename(pipe, lock).unwrap();
-    let status = raft_kv(&format!("--endpoints={} member status", member.endpoint())).run();
-    String::from_utf8(status.stdout).unwrap()
 }
