@@ -249,16 +249,17 @@ impl Space {
         if agreed != self.agreed_compaction.retention() {
             self.agreed_compaction = AutoCompaction::new(agreed);
         }
-        // A voter that has not been heard may keep a longer history.
-        if context.has_quorum() && health.knows_settings(context) {
+        // Another member's flags keep more history only while there is space for it. That includes
+        // the unknown flags of a voter that has not been heard.
+        let has_space = !is_full && !quota.is_half_used(bytes);
+        if context.has_quorum() && (health.knows_settings(context) || !has_space) {
             for schedule in [&mut self.compaction, &mut self.agreed_compaction] {
                 schedule.resume(now, &state.cluster().times);
             }
         }
         let mut revision = self.compaction.target(now, state.revision().0, is_short);
-        // Another member's flags keep more history only while there is space for it.
         let agreed_revision = self.agreed_compaction.target(now, state.revision().0, false);
-        if agreed != self.compaction.retention() && !is_full && !quota.is_half_used(bytes) {
+        if agreed != self.compaction.retention() && has_space {
             revision = agreed_revision;
         }
         // Revision 1 has no history before it.

@@ -64,14 +64,18 @@ fn small_files_of_an_older_release_are_merged_without_a_write() {
     assert_eq!(cluster.digests.len(), checkpoints, "an idle cluster writes no more");
 }
 
-#[test]
-fn periodic_compaction_runs_although_all_members_restart_more_often() {
+/// Restarts the `running` members seven times, 300 s apart, with a retention of 1,000 s. Returns the
+/// compacted revision after each.
+fn compacted_after_restarts(running: &[u64], quota_bytes: Option<u64>) -> Vec<i64> {
     let mut cluster = Cluster::new(3, 1);
+    cluster.space.quota_bytes = quota_bytes;
+    // The feature level rises only with all members.
+    cluster.restart_all();
     cluster.space.retention = Some(HistoryRetention::Period(Duration::from_secs(1000)));
     let mut compacted = Vec::new();
     for second in (0..7).map(|n| 1_800_000_000 + 300 * n) {
         cluster.alive().iter().for_each(|member| cluster.crash(*member, || true));
-        for member in [1, 2, 3].map(id) {
+        for member in running.iter().copied().map(id) {
             cluster.start(member);
             let life = cluster.slots.get_mut(&member).unwrap().life.as_mut().unwrap();
             life.replica.set_next_second(second);
@@ -79,13 +83,24 @@ fn periodic_compaction_runs_although_all_members_restart_more_often() {
         cluster.connect_all();
         let leader = cluster.elect();
         cluster.tick(10);
-        cluster.put(leader, "key", "value");
+        cluster.put(leader, "key", &"v".repeat(3000));
         cluster.settle();
         cluster.round(leader, vec![Input::Second(second)]);
         cluster.tick(2);
         compacted.push(cluster.life(leader).published.view.compacted());
     }
-    assert_eq!(compacted, [-1, -1, -1, -1, -1, -1, 2]);
+    compacted
+}
+
+#[test]
+fn periodic_compaction_runs_although_all_members_restart_more_often() {
+    assert_eq!(compacted_after_restarts(&[1, 2, 3], None), [-1, -1, -1, -1, -1, -1, 2]);
+}
+
+#[test]
+fn unheard_voter_postpones_compaction_only_while_there_is_space() {
+    assert_eq!(compacted_after_restarts(&[1, 2], None), [-1; 7]);
+    assert_eq!(compacted_after_restarts(&[1, 2], Some(35_000)), [-1, -1, -1, -1, -1, -1, 2]);
 }
 
 /// Returns the probes of each member in the next so many seconds.
