@@ -1,7 +1,7 @@
 //! The command `member status`: the state of members, their health, and how far they are behind.
 
 use proto::members::{HealthReport, Lag, MemberState, MemberStatus};
-use raft_kv_client::{Client, Error};
+use raft_kv_client::Client;
 
 use crate::answer::Format;
 use crate::failure::Failure;
@@ -15,10 +15,13 @@ use crate::table::{Table, size};
 const GONE_SHOWN_MAX: usize = 5;
 
 pub(crate) async fn show(session: &Session) -> Result<(), Failure> {
-    let (client, _) = Observers::new(session)?.ask(false, sees_all).await?;
+    let (client, report) = Observers::new(session)?.ask(false, sees_all).await?;
     let mut status = client.member_status().await?;
     omit_long_gone(&mut status.members);
-    let report = tested_report(&client).await?;
+    let report = match report {
+        Some(report) if can_commit(&report) => tested_report(&client).await.or(Some(report)),
+        report => report,
+    };
     if let Some(report) = &report {
         withdraw_claims(&mut status.members, report);
     }
@@ -46,25 +49,24 @@ pub(crate) async fn show(session: &Session) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the health report. If its member seems able to commit an entry, the cluster is tested with
-/// one, because the members' own reports do not show a fault that has just begun in an idle cluster.
-async fn tested_report(client: &Client) -> Result<Option<HealthReport>, Error> {
-    let can_commit = |report: &HealthReport| {
-        let mut own = report.members.iter().filter(|member| member.id == report.member_id);
-        has_quorum(report) && own.all(|member| member.ailment.is_empty())
-    };
-    match report_of(client, false).await? {
-        Some(report) if can_commit(&report) => report_of(client, true).await.or_else(|error| {
-            print_error(format_args!(
-                "Warning: a new fault may not show, because the test entry failed: {error}"
-            ));
-            Ok(Some(report))
-        }),
-        report => Ok(report),
-    }
+fn can_commit(report: &HealthReport) -> bool {
+    let mut own = report.members.iter().filter(|member| member.id == report.member_id);
+    has_quorum(report) && own.all(|member| member.ailment.is_empty())
 }
 
-/// Removes the time of 0 from unhealthy members, because tools wait for it before they stop another.
+/// Tests the cluster with an entry, because the members' own reports do not show a fault that has
+/// just begun in an idle cluster.
+async fn tested_report(client: &Client) -> Option<HealthReport> {
+    report_of(client, true).await.unwrap_or_else(|error| {
+        print_error(format_args!(
+            "Warning: a new fault may not show, because the test entry failed: {error}"
+        ));
+        None
+    })
+}
+
+/// Removes the time of 0 from members that have failed the test, of which the server's status knows
+/// nothing. Tools wait for that time before they stop another member.
 fn withdraw_claims(members: &mut [MemberStatus], report: &HealthReport) {
     for member in members {
         let is_ailing =
