@@ -29,6 +29,15 @@ pub trait ValueFile: Send + Sync {
     /// [`io::ErrorKind::TimedOut`] or [`io::ErrorKind::PermissionDenied`] if they may be intact;
     /// [`io::ErrorKind::NotFound`] if the file was removed to free space; any other if a retry may succeed.
     fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
+
+    /// Reads as [`read`](ValueFile::read) does, for a scan, which soon needs the neighbouring values
+    /// in another order.
+    ///
+    /// # Errors
+    /// The same.
+    fn scan(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.read(buffer, offset)
+    }
 }
 
 /// The lengths of a block's values, which follow each other in a file.

@@ -29,6 +29,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use zstd::zstd_safe::{DCtx, DDict};
 
+/// One of the two ways to read a [`ValueFile`].
+type Read = fn(&(dyn ValueFile + 'static), &mut [u8], u64) -> io::Result<()>;
+
 /// The place of the two copies of a file's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeaderPlace {
@@ -62,6 +65,26 @@ impl CompressedFile {
         CompressedFile { file, start, place, cache, ticket, is_reported }
     }
 
+    fn read_values(&self, buffer: &mut [u8], offset: u64, read: Read) -> io::Result<()> {
+        let header = self.header()?;
+        let Some(bounds @ [first, .., last]) = header.bounds_of(offset, buffer.len()) else {
+            return Err(corrupt("the lengths of the compressed values do not match their records"));
+        };
+        let skipped = u64::from(self.place.stub.len) + u64::from(first.stored);
+        let offset = self.place.offsets[0].min(self.place.offsets[1]).saturating_add(skipped);
+        let stored = self.read_stored(offset, last.after(*first).1, read)?;
+        for pair in bounds.windows(2) {
+            let (start, end) = (pair[0].after(*first), pair[1].after(*first));
+            let (value, stored) = (&mut buffer[start.0..end.0], &stored[start.1..end.1]);
+            if stored.len() == value.len() {
+                value.copy_from_slice(stored);
+            } else if !decompress(stored, &header.dictionary, value) {
+                return Err(corrupt("a compressed value is corrupt"));
+            }
+        }
+        Ok(())
+    }
+
     fn header(&self) -> io::Result<Arc<Header>> {
         let headers = &self.cache.headers;
         if let Some(header) = headers.get(self.ticket.load(Relaxed)) {
@@ -82,14 +105,15 @@ impl CompressedFile {
 
     fn read_header(&self, copy: usize) -> io::Result<Header> {
         let HeaderPlace { offsets, stub } = self.place;
-        let stored = self.read_stored(offsets[copy], HEADER_BYTES_MAX.min(stub.len as usize))?;
+        let len = HEADER_BYTES_MAX.min(stub.len as usize);
+        let stored = self.read_stored(offsets[copy], len, ValueFile::read)?;
         let header = stub.matches(&stored).then(|| Header::decode(&stored)).flatten();
         header.ok_or_else(|| corrupt("the header of the compressed values is corrupt"))
     }
 
-    fn read_stored(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+    fn read_stored(&self, offset: u64, len: usize, read: Read) -> io::Result<Vec<u8>> {
         let mut stored = vec![0; len];
-        self.file.read(&mut stored, self.start.saturating_add(offset))?;
+        read(&*self.file, &mut stored, self.start.saturating_add(offset))?;
         Ok(stored)
     }
 
@@ -108,23 +132,11 @@ impl ValueFile for CompressedFile {
     }
 
     fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        let header = self.header()?;
-        let Some(bounds @ [first, .., last]) = header.bounds_of(offset, buffer.len()) else {
-            return Err(corrupt("the lengths of the compressed values do not match their records"));
-        };
-        let skipped = u64::from(self.place.stub.len) + u64::from(first.stored);
-        let offset = self.place.offsets[0].min(self.place.offsets[1]).saturating_add(skipped);
-        let stored = self.read_stored(offset, last.after(*first).1)?;
-        for pair in bounds.windows(2) {
-            let (start, end) = (pair[0].after(*first), pair[1].after(*first));
-            let (value, stored) = (&mut buffer[start.0..end.0], &stored[start.1..end.1]);
-            if stored.len() == value.len() {
-                value.copy_from_slice(stored);
-            } else if !decompress(stored, &header.dictionary, value) {
-                return Err(corrupt("a compressed value is corrupt"));
-            }
-        }
-        Ok(())
+        self.read_values(buffer, offset, ValueFile::read)
+    }
+
+    fn scan(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.read_values(buffer, offset, ValueFile::scan)
     }
 }
 

@@ -129,7 +129,10 @@ fn read_run(run: &[&ValueRef], purpose: Purpose) -> io::Result<Vec<Option<Bytes>
     let range_of = |value| locate(value).filter(|it| std::ptr::eq(it.0, place)).map(|it| it.1);
     let end = missing().filter_map(range_of).fold(first.end, |end, range| end.max(range.end));
     let mut buffer = vec![0; (end - first.start) as usize];
-    place.file.read(&mut buffer, first.start)?;
+    match purpose {
+        Purpose::Scan => place.file.scan(&mut buffer, first.start)?,
+        _ => place.file.read(&mut buffer, first.start)?,
+    }
     let buffer = Bytes::from(buffer);
     for (value, found) in run.iter().zip(&mut found).filter(|(_, found)| found.is_none()) {
         let Some(range) = range_of(value).filter(|it| first.start <= it.start) else { continue };

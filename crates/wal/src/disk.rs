@@ -44,6 +44,11 @@ pub trait Disk: Clone + Send + Sync + 'static {
         self.open(name)?.read_at(buffer, offset)
     }
 
+    /// Reads as [`read_at`](Disk::read_at) does, for a caller that soon needs the surrounding bytes.
+    fn scan_at(&self, name: &str, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.read_at(name, buffer, offset)
+    }
+
     /// Gives a file another name, atomically replacing a file that has it.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 

@@ -314,7 +314,12 @@ impl Disk for FileDisk {
     }
 
     fn read_at(&self, name: &str, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        self.read_named(name, buffer, offset)
+        self.read_named(name, buffer, offset, |_, _| {})
+    }
+
+    #[cfg(target_os = "linux")]
+    fn scan_at(&self, name: &str, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.read_named(name, buffer, offset, linux::read_around)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {

@@ -40,8 +40,15 @@ impl FileDisk {
         self.within(FILE_TIMEOUT, name, || std::fs::read(path))
     }
 
-    /// Reads from a file that is not kept open.
-    pub(super) fn read_named(&self, name: &str, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+    /// Reads from a file that is not kept open. Calls `on_miss` with the offset of each read that
+    /// needs the disk.
+    pub(super) fn read_named(
+        &self,
+        name: &str,
+        buffer: &mut [u8],
+        offset: u64,
+        on_miss: fn(&File, u64),
+    ) -> io::Result<()> {
         for (piece, offset) in pieces(buffer, offset, READ_AT_ONCE) {
             if self.read_cached(name, None, piece, offset) {
                 continue;
@@ -51,8 +58,7 @@ impl FileDisk {
             let read = move || {
                 let flags = OFlags::RDONLY | OFlags::CLOEXEC;
                 let file = openat(&directory.handle, owned, flags, Mode::empty())?.into();
-                #[cfg(target_os = "linux")]
-                super::linux::read_around(&file, offset);
+                on_miss(&file, offset);
                 read_aligned(&file, len, offset)
             };
             piece.copy_from_slice(&self.within(VALUE_TIMEOUT, name, read)?[..len]);

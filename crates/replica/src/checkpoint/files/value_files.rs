@@ -71,7 +71,18 @@ impl<D: Disk> ValueFile for Handle<D> {
     }
 
     fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        self.disk.read_at(&self.name, buffer, offset).map_err(|error| match error.kind() {
+        self.disk.read_at(&self.name, buffer, offset).map_err(|error| self.explain(error))
+    }
+
+    fn scan(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.disk.scan_at(&self.name, buffer, offset).map_err(|error| self.explain(error))
+    }
+}
+
+impl<D: Disk> Handle<D> {
+    /// Converts the disk's error to one of a [`ValueFile`].
+    fn explain(&self, error: io::Error) -> io::Error {
+        match error.kind() {
             io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof
                 if self.is_discarded.load(Ordering::SeqCst) =>
             {
@@ -82,7 +93,7 @@ impl<D: Disk> ValueFile for Handle<D> {
             _ if wal::is_inaccessible(&error) => error,
             _ if is_damage(&error) => damaged(&error.to_string()),
             _ => in_file(&self.name, &error),
-        })
+        }
     }
 }
 
