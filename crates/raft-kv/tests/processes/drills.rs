@@ -18,6 +18,7 @@ mod disasters;
 mod drill;
 mod faults;
 mod gates;
+mod idle_stall;
 mod journal;
 mod load;
 mod locks;
