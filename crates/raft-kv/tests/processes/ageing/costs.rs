@@ -5,6 +5,7 @@ use std::fs;
 use crate::support::cluster::{Cluster, Kind, Member, wait_until_member_serves};
 use crate::support::command::{run, stdout};
 use crate::support::members::succeeds;
+use crate::support::wall_clock::WallClock;
 
 /// The fixed allowances of docs/reference/limits.md, by the name of their cost.
 const ALLOWANCES: [(&str, u64); 3] = [
@@ -39,6 +40,7 @@ async fn costs(member: &mut Member) -> [u64; 3] {
     assert!(member.terminate().success());
     member.start();
     wait_until_member_serves(member).await;
+    WallClock::remove_shared_files(member.process_id());
     [running.max(memory(member)), data_files(member).iter().sum(), cpu_milliseconds(member)]
 }
 

@@ -93,6 +93,7 @@ impl Years {
             member.wrapper = ["env".to_owned()].into_iter().chain(self.clock.variables()).collect();
             member.start();
             wait_until_member_serves(member).await;
+            WallClock::remove_shared_files(member.process_id());
             let connection = connect(member);
             revisions.push(self.write(&connection).await);
         }

@@ -33,4 +33,12 @@ impl WallClock {
             "NO_FAKE_STAT=1".to_owned(),
         ]
     }
+
+    /// Removes the files that libfaketime has created for the children of a running process. A
+    /// member would leave them behind.
+    pub fn remove_shared_files(process_id: u32) {
+        for name in ["faketime_shm", "sem.faketime_sem"] {
+            let _ = std::fs::remove_file(format!("/dev/shm/{name}_{process_id}"));
+        }
+    }
 }
