@@ -15,15 +15,19 @@ use crate::table::{Table, size};
 const GONE_SHOWN_MAX: usize = 5;
 
 pub(crate) async fn show(session: &Session) -> Result<(), Failure> {
-    let (client, report) = Observers::new(session)?.ask(false, sees_all).await?;
+    let suffices = |report: &HealthReport| sees_all(report) && can_commit(report);
+    let (client, mut report) = Observers::new(session)?.ask(false, suffices).await?;
     let mut status = client.member_status().await?;
     omit_long_gone(&mut status.members);
-    let report = match report {
-        Some(report) if can_commit(&report) => tested_report(&client).await.or(Some(report)),
-        report => report,
-    };
-    if let Some(report) = &report {
-        withdraw_claims(&mut status.members, report);
+    // The members' own reports do not show a fault that has just begun in an idle cluster.
+    if report.as_ref().is_some_and(can_commit) {
+        report = report_of(&client, true).await.unwrap_or_else(|error| {
+            print_error(format_args!(
+                "Warning: no member is shown as up to date, because the test entry failed: {error}"
+            ));
+            None
+        });
+        withdraw_claims(&mut status.members, report.as_ref());
     }
     let rows = status.members.iter().map(|status| Row { status, report: report.as_ref() });
     let cells = |row: Row| {
@@ -54,24 +58,14 @@ fn can_commit(report: &HealthReport) -> bool {
     has_quorum(report) && own.all(|member| member.ailment.is_empty())
 }
 
-/// Tests the cluster with an entry, because the members' own reports do not show a fault that has
-/// just begun in an idle cluster.
-async fn tested_report(client: &Client) -> Option<HealthReport> {
-    report_of(client, true).await.unwrap_or_else(|error| {
-        print_error(format_args!(
-            "Warning: a new fault may not show, because the test entry failed: {error}"
-        ));
-        None
-    })
-}
-
-/// Removes the time of 0 from members that have failed the test, of which the server's status knows
+/// Removes the time of 0 from members that have not passed the test, of which the server's status knows
 /// nothing. Tools wait for that time before they stop another member.
-fn withdraw_claims(members: &mut [MemberStatus], report: &HealthReport) {
+fn withdraw_claims(members: &mut [MemberStatus], tested: Option<&HealthReport>) {
     for member in members {
-        let is_ailing =
-            report.members.iter().any(|it| it.id == member.id && !it.ailment.is_empty());
-        if let Some(lag) = member.lag.as_mut().filter(|_| is_ailing) {
+        let has_failed = tested.is_none_or(|report| {
+            report.members.iter().any(|it| it.id == member.id && !it.ailment.is_empty())
+        });
+        if let Some(lag) = member.lag.as_mut().filter(|_| has_failed) {
             lag.milliseconds = lag.milliseconds.filter(|time| *time > 0);
         }
     }
@@ -201,6 +195,16 @@ pub fn lag_in_words(member: &MemberStatus) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_member_has_caught_up_if_the_test_has_no_result() {
+        let lag = Some(Lag { milliseconds: Some(0), ..Lag::default() });
+        let mut members = [MemberStatus { lag, ..MemberStatus::default() }];
+        withdraw_claims(&mut members, Some(&HealthReport::default()));
+        assert!(has_caught_up(&members[0]));
+        withdraw_claims(&mut members, None);
+        assert!(!has_caught_up(&members[0]));
+    }
 
     #[test]
     fn a_line_says_how_far_how_fast_and_how_long() {
