@@ -91,7 +91,7 @@ pub fn run(options: &Options) -> Result<String, String> {
             )
         }
     };
-    Ok(format!("{}\nThe user {name} {right}\n{next}\n", directory.report(&directory.write(files)?)))
+    Ok(format!("{}\nThe user {name} {right}\n{next}\n", directory.report(&directory.issue(files)?)))
 }
 
 /// Creates a client with the administrator's certificate. Needs a runtime.

@@ -72,7 +72,7 @@ impl ClusterDirectory {
         let new = ClusterDirectory { dir: part.contents() };
         new.write(vec![("ca.crt".into(), ca.certificate), ("ca.key".into(), ca.key)])?;
         new.write(first)?;
-        let written = new.write(new.all_files(&plan, Renewal::Never)?)?;
+        let written = new.issue(new.all_files(&plan, Renewal::Never)?)?;
         part.publish().map_err(failed)?;
         Ok(self.report(&written))
     }
@@ -89,9 +89,15 @@ impl ClusterDirectory {
     }
 
     fn rewrite(&self, plan: &Plan, renewal: Renewal<'_>) -> Result<Vec<PathBuf>, String> {
-        let wanted = self.all_files(plan, renewal)?;
+        self.issue(self.all_files(plan, renewal)?)
+    }
+
+    /// Writes files with certificates, and records both those that they replace and the new ones,
+    /// whose files an operator may move away.
+    pub fn issue(&self, wanted: Files) -> Result<Vec<PathBuf>, String> {
         issued::record(self)?;
-        self.write(wanted)
+        let written = self.write(wanted)?;
+        issued::record(self).map(|()| written)
     }
 
     /// Fails if [`ClusterDirectory::update`] would, and writes nothing.

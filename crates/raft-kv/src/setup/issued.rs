@@ -9,7 +9,7 @@ use super::cluster_directory::ClusterDirectory;
 use super::files;
 use crate::cert::Pair;
 
-/// Has a line for each certificate that the directory has had before a change.
+/// Has a line for each certificate that the directory has had.
 const RECORD: &str = "issued.txt";
 /// Has the CAs of a lost directory, whose record is lost too.
 pub const LOST_CA: &str = "lost-ca.crt";
@@ -94,7 +94,7 @@ pub fn all(directory: &ClusterDirectory) -> Result<Issued, String> {
     Ok(all)
 }
 
-/// Records the present certificates, before any of them is replaced or removed.
+/// Records the present certificates.
 pub fn record(directory: &ClusterDirectory) -> Result<(), String> {
     let line = |(owner, serial): (Owner, Vec<u8>)| {
         format!("{owner} {}\n", String::from_iter(serial.iter().map(|byte| format!("{byte:02X}"))))

@@ -237,6 +237,16 @@ fn revocation_covers_earlier_certificates_and_outlasts_a_new_user_of_that_name()
 }
 
 #[test]
+fn revocation_covers_a_certificate_whose_folder_was_moved_away() {
+    let (site, _m1) = Site::with_shop();
+    fs::rename(site.path(SHOP), site.path("deployed")).unwrap();
+    site.setup("app shop", true, "app-shop/client.crt");
+    site.setup("revoke shop --keep-latest", true, "certificates of shop: 1.");
+    site.prints("deployed", "get /shop/key", false, REJECTED);
+    site.prints(SHOP, "get /shop/key", true, "");
+}
+
+#[test]
 fn revocation_ends_open_calls_and_locks_out_a_replaced_member_without_new_bundles() {
     let (site, _m1) = Site::with_shop();
     let granted = String::from_utf8(site.client(SHOP, "lease grant 3").stdout).unwrap();
@@ -333,7 +343,7 @@ fn shared_name_and_revocation_reach_all_standbys() {
 fn each_replacement_at_the_same_address_gets_a_new_key() {
     let (site, m2) = (Site::new(), member("m2"));
     site.setup(&format!("cluster {m2} {}", member("m1")), true, "m2.bundle");
-    for count in 1..=2 {
+    for count in 2..=3 {
         site.setup(&format!("member {m2} --replace m2"), true, "m2.bundle");
         let issued = site.read("raft-kv-cluster/issued.txt");
         assert_eq!(issued.matches("member-m2 ").count(), count);
