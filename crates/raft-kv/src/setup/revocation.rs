@@ -62,6 +62,7 @@ pub fn run(options: &Options) -> Result<String, String> {
             format!("{why}. The {gap}. `raft-kv user delete` ends a user's access to keys")
         })
     })?;
+    require_one_latest(&effect, &pair)?;
     block_on(require_unused(&effect, &pair[0].1, &pair[0].0))?;
     let mut report = String::new();
     for (nth, (plan, directory)) in pair.iter().enumerate() {
@@ -126,6 +127,27 @@ fn decide(
         ));
     }
     Ok(Effect { owner, is_removed, serials })
+}
+
+/// Fails unless an application keeps exactly one certificate. Of several, one may be the leaked one.
+fn require_one_latest(effect: &Effect, pair: &[(Plan, ClusterDirectory)]) -> Result<(), String> {
+    let Owner::Client(name) = &effect.owner else { return Ok(()) };
+    let folders = pair.iter().map(|(_, directory)| directory.dir.join(folder_of(name)));
+    let folders = folders.filter(|it| it.exists()).map(|it| it.display().to_string());
+    let folders = Vec::from_iter(folders);
+    let why = match folders.len() {
+        _ if effect.is_removed || name == "root" => return Ok(()),
+        1 => return Ok(()),
+        0 => {
+            format!("the directory lacks app-{name}, which has the latest certificate; put it back")
+        }
+        _ => format!(
+            "{} each have a latest certificate; remove all but the one to keep. Whoever uses another \
+             then needs a new one from `raft-kv setup app`",
+            folders.join(" and ")
+        ),
+    };
+    Err(format!("nothing was revoked, because {why}"))
 }
 
 /// Fails if the revocation would cut a member off. A present member is asked itself, because it

@@ -165,6 +165,9 @@ fn standby_serves_the_applications_of_its_primary_and_refuses_its_revoked_ones()
     let at_standby = format!("--endpoints={}", site.url("s1").replace("127.0.0.1", "localhost"));
     site.prints(SHOP, &format!("{at_standby} get /shop/key"), true, "kept");
     site.until_prints("leaked", &format!("{at_standby} member list"), false, "");
+    site.setup("app shop --dir standby", true, "app-shop");
+    site.setup("renew --force --dir standby", true, "app-shop");
+    site.setup("revoke shop --keep-latest --dir standby", false, "each have a latest certificate");
 
     site.prints("standby/admin", "snapshot save state.db", true, "");
     site.setup(
@@ -240,6 +243,7 @@ fn revocation_covers_earlier_certificates_and_outlasts_a_new_user_of_that_name()
 fn revocation_covers_a_certificate_whose_folder_was_moved_away() {
     let (site, _m1) = Site::with_shop();
     fs::rename(site.path(SHOP), site.path("deployed")).unwrap();
+    site.setup("revoke shop --keep-latest", false, "put it back");
     site.setup("app shop", true, "app-shop/client.crt");
     site.setup("revoke shop --keep-latest", true, "certificates of shop: 1.");
     site.prints("deployed", "get /shop/key", false, REJECTED);
