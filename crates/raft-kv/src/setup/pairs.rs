@@ -32,9 +32,9 @@ impl Primary {
         let path = self.directory.dir.join(COMMON);
         given_settings::check_in_pair(&files::read_if_present(&path)?.unwrap_or_default())
             .map_err(|why| format!("{} {why}", path.display()))?;
-        if plan.shared_names.is_empty() {
-            plan.shared_names.clone_from(&self.plan.shared_names);
-        }
+        // The primary's applications use its first name.
+        plan.shared_names.retain(|it| !self.plan.shared_names.contains(it));
+        plan.shared_names = [&self.plan.shared_names[..], &plan.shared_names].concat();
         add_partner(plan, &standby.dir, &self.directory.dir)
     }
 

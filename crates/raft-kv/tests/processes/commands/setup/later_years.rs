@@ -5,6 +5,8 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Stdio;
 
+use serde_json::{Value, json};
+
 use super::{Process, Site, member};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind};
@@ -341,6 +343,24 @@ fn shared_name_and_revocation_reach_all_standbys() {
     assert!(site.read("b/b.bundle").contains(&added["c2=".len()..]));
     site.setup("renew --force --dir b", true, "b.bundle");
     site.setup("revoke root --dir b", false, "c/c.bundle");
+}
+
+#[test]
+fn standby_with_another_shared_name_keeps_that_of_its_primary() {
+    let site = Site::new();
+    site.setup(
+        &format!("cluster {} --shared-name db.example.com", member("m1")),
+        true,
+        "m1.bundle",
+    );
+    let flags = "--dir standby --standby-of raft-kv-cluster --shared-name dr.example.com";
+    let standby = format!("cluster {} {flags}", member("s1"));
+    site.setup(&standby, true, "s1.bundle");
+    site.setup(&standby, true, "is up to date");
+    for directory in ["raft-kv-cluster", "standby"] {
+        let plan: Value = site.read(&format!("{directory}/cluster.json")).parse().unwrap();
+        assert_eq!(plan["shared_names"], json!(["db.example.com", "dr.example.com"]));
+    }
 }
 
 #[test]
