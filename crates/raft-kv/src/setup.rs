@@ -83,6 +83,9 @@ pub struct Cluster {
     /// Archive for the encrypted backup: file:///path or s3://bucket/prefix
     #[arg(long, value_name = "URL")]
     backup_url: Option<String>,
+    /// End the backup of an existing cluster
+    #[arg(long, conflicts_with = "backup_url")]
+    no_backup: bool,
     /// File with the members' `AWS_*` variables, one NAME=value on each line
     #[arg(long, value_name = "FILE", requires = "backup_url")]
     backup_credentials: Option<PathBuf>,
@@ -133,6 +136,9 @@ fn cluster(options: Cluster) -> Result<String, String> {
         (Plan { shared_names, ..wanted }, options.standby_of.map(Primary::read).transpose()?);
     let present = directory.exists().then(|| directory.plan()).transpose()?;
     let mut plan = present.as_ref().map_or(Ok(wanted.clone()), |it| it.changed_to(wanted))?;
+    if options.no_backup {
+        (plan.backup_url, plan.backup_credentials) = Default::default();
+    }
     primary.iter().try_for_each(|it| it.complete(&mut plan, &directory))?;
     let (is_new, has_new_names) =
         (present.is_none(), present.as_ref().is_none_or(|it| it.shared_names != plan.shared_names));

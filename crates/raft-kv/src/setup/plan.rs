@@ -60,8 +60,8 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Returns this cluster with the backup of `wanted`, and only with its members. The shared names
-    /// stay unless it has any.
+    /// Returns this cluster with only the members of `wanted`. The backup and the shared names stay
+    /// unless it has others.
     pub fn changed_to(&self, wanted: Plan) -> Result<Plan, String> {
         let is_in = |all: &[Member], one: &Member| all.iter().any(|it| it.entry() == one.entry());
         if let Some(new) = wanted.members.iter().find(|it| !is_in(&self.members, it)) {
@@ -73,10 +73,15 @@ impl Plan {
         }
         let mut members = self.members.clone();
         members.retain(|it| is_in(&wanted.members, it));
-        let Plan { backup_url, backup_credentials, shared_names, .. } = wanted;
-        let shared_names =
-            if shared_names.is_empty() { self.shared_names.clone() } else { shared_names };
-        Ok(Plan { members, backup_url, backup_credentials, shared_names, ..self.clone() })
+        let mut changed = Plan { members, ..self.clone() };
+        if wanted.backup_url.is_some() {
+            changed.backup_url = wanted.backup_url;
+            changed.backup_credentials = wanted.backup_credentials;
+        }
+        if !wanted.shared_names.is_empty() {
+            changed.shared_names = wanted.shared_names;
+        }
+        Ok(changed)
     }
 
     /// Adds a member, unless an earlier run with the same arguments has done so.

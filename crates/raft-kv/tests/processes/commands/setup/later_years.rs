@@ -364,6 +364,19 @@ fn standby_with_another_shared_name_keeps_that_of_its_primary() {
 }
 
 #[test]
+fn backup_ends_only_on_request() {
+    let (site, m1) = (Site::new(), member("m1"));
+    let has_backup = || site.read("raft-kv-cluster/m1.bundle").contains("/mnt/archive");
+    let founding = format!("cluster {m1} {} --backup-url file:///mnt/archive", member("m2"));
+    site.setup(&founding, true, "m1.bundle");
+    site.setup(&format!("cluster {m1} --force"), true, "m1.bundle");
+    site.setup(&format!("cluster {m1} --no-backup"), false, "add --force");
+    assert!(has_backup());
+    site.setup(&format!("cluster {m1} --no-backup --force"), true, "m1.bundle");
+    assert!(!has_backup());
+}
+
+#[test]
 fn each_replacement_at_the_same_address_gets_a_new_key() {
     let (site, m2) = (Site::new(), member("m2"));
     site.setup(&format!("cluster {m2} {}", member("m1")), true, "m2.bundle");
