@@ -198,8 +198,8 @@ fn next_step(state: &State, contact: &Contact, status: &StatusResponse) -> Strin
              discards this copy. Otherwise name the source with `raft-kv follow start URLS`"
         }
         _ if cause == Some(Cause::NoResponse) && status.revision > 0 => {
-            "restore the link to the source. If the source is lost, run `raft-kv follow promote \
-             --source-lost`"
+            "restore the link to the source. If its members have moved, run `raft-kv follow start \
+             URLS`. If the source is lost, run `raft-kv follow promote --source-lost`"
         }
         pb::State::Broken => STEP_WHEN_BROKEN,
         _ if contact.is_source_fenced => {

@@ -1,5 +1,6 @@
 //! The option `--standby-of`, which makes two clusters accept each other and each other's clients.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::cluster_directory::ClusterDirectory;
@@ -90,6 +91,24 @@ pub fn update_others(directory: &ClusterDirectory) -> Result<String, String> {
         report += &partner.refresh(&Plan { shared_names: own.shared_names.clone(), ..plan })?;
     }
     Ok(report)
+}
+
+/// Returns a warning for each other cluster with other settings, which a failover would put in force.
+pub fn compare_settings(directory: &ClusterDirectory) -> String {
+    let path = |it: &ClusterDirectory| it.dir.join(COMMON);
+    let settings = |it: &ClusterDirectory| {
+        let lines = given_settings::common(&files::read(&path(it)).ok()?).ok()?;
+        Some(BTreeSet::from_iter(lines.lines().map(str::to_owned)))
+    };
+    let others = directory.family().unwrap_or_default().into_iter().map(|it| it.1);
+    let warning = |other: ClusterDirectory| {
+        format!(
+            "Warning: {} has other settings. Unless that is intended, change it too, and run \
+             `raft-kv setup renew` with that --dir.\n",
+            path(&other).display()
+        )
+    };
+    others.filter(|it| settings(it) != settings(directory)).map(warning).collect()
 }
 
 /// Adds a directory to the plan of another. Siblings may be moved together.
