@@ -45,6 +45,9 @@ pub(crate) enum Verdict {
     Standby,
     /// A trial, or a cluster that a detachment or a withdrawal has separated from this one.
     Apart,
+    /// The cluster from whose rehearsal this one has its data, at a named URL. The operator wants its
+    /// place taken, so this cluster ends its independence, and then judges it again.
+    Left,
     /// A new cluster at a named URL.
     Unused,
     /// A cluster that has stepped down already.
@@ -174,6 +177,7 @@ impl Own {
         let is_suspended = status.fences.contains(&0) && status.successor_cluster_id == 0;
         match kinship {
             _ if is_standby(status) => Verdict::Standby,
+            _ if is_unknown && self.ancestry.has_left(&ancestry_of(status)) => Verdict::Left,
             Kinship::Apart => Verdict::Apart,
             _ if is_unknown && is_open(status) && status.revision <= 1 => Verdict::Unused,
             _ if is_settled => Verdict::Settled,

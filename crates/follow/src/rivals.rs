@@ -123,6 +123,7 @@ async fn look_at(
                 .await;
             return Ok(None);
         }
+        Verdict::Left => return commit(host, Step::Rejoin(session)).await.map(|_| None),
         Verdict::Yield(step) => return step_down(host, step).await.map(|()| None),
         Verdict::Suspended => return Ok(Some(suspended(cluster))),
         Verdict::Fence(request) => {

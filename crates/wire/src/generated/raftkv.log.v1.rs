@@ -243,7 +243,7 @@ pub struct RevokeCertificates {
 pub struct FollowChange {
     #[prost(
         oneof = "follow_change::Step",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27"
     )]
     pub step: ::core::option::Option<follow_change::Step>,
 }
@@ -317,6 +317,9 @@ pub mod follow_change {
         /// Removes the standby with this cluster id from that list.
         #[prost(uint64, tag = "26")]
         ForgetStandby(u64),
+        /// Ends the independence of a primary that was restored from a rehearsal's data, in this session.
+        #[prost(uint64, tag = "27")]
+        Rejoin(u64),
     }
 }
 /// Replaces `Following.source_position`.

@@ -30,8 +30,8 @@ async fn assert_both_serve(production: &Site, other: &Site) {
     let looks = || {
         let page = Http::new(endpoint).get("/metrics").1;
         let texts = ["grpc_server_started_total", "\"Status\"", "raftkv.follow.v1.Follow"];
-        let line = page.lines().find(|line| texts.iter().all(|it| line.contains(it))).unwrap();
-        line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()
+        let line = page.lines().find(|line| texts.iter().all(|it| line.contains(it)));
+        line.map_or(0, |line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap())
     };
     let before = looks();
     until("production has looked", async || looks() >= before + 3).await;
@@ -86,6 +86,39 @@ fn detached_copy_takes_the_place_of_a_lost_source_only_by_a_promotion() {
         copy.succeeds(FAIL_OVER).await;
         production.start();
         production.until_state("fenced").await;
+    });
+}
+
+#[test]
+fn restore_of_a_detached_copy_fences_the_old_primary_that_an_operator_names() {
+    block_on(async {
+        let (mut production, mut copy) = pair(1, 1).await;
+        copy.succeeds("follow detach --yes").await;
+        let file = copy.path("copy.db");
+        stdout(copy.run(&format!("snapshot save {file}")).await);
+        production.kill();
+        restore(&mut copy, &file);
+        copy.start();
+        let url = format!("https://{}", production.cluster.endpoints()[0]);
+        copy.succeeds(&format!("{FAIL_OVER} --force --old-primary={url}")).await;
+        production.start();
+        production.until_state("fenced").await;
+    });
+}
+
+#[test]
+fn restore_of_a_detached_copy_leaves_production_alone_if_another_url_is_named() {
+    block_on(async {
+        let (production, mut copy) = drilled_pair().await;
+        copy.succeeds("follow relay off").await;
+        copy.succeeds("follow detach --yes").await;
+        let file = copy.path("copy.db");
+        stdout(copy.run(&format!("snapshot save {file}")).await);
+        restore(&mut copy, &file);
+        copy.start();
+        let unused = format!("https://127.0.0.1:{}", free_port());
+        copy.succeeds(&format!("{FAIL_OVER} --force --old-primary={unused}")).await;
+        assert_both_serve(&production, &copy).await;
     });
 }
 

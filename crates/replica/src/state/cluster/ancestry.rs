@@ -74,6 +74,13 @@ impl Ancestry {
         }
     }
 
+    /// Returns whether only this history's last detachment or trial separates it from another.
+    pub fn has_left(&self, other: &Ancestry) -> bool {
+        let mut rejoined = self.clone();
+        rejoined.rejoin();
+        (self.kinship(other), rejoined.kinship(other)) == (Kinship::Apart, Kinship::Related)
+    }
+
     /// Begins the history of a restored or recovered cluster, which has these revisions.
     pub fn refound(&mut self, last_revision: i64, is_trial: bool) {
         self.fork(last_revision, is_trial);

@@ -48,9 +48,11 @@ impl Following {
             | Step::Ask(_)
             | Step::Explain(_)
             | Step::SetRivals(_) => RequestKind::Switchover,
-            Step::Detach(_) | Step::Withdraw(_) | Step::NoteStandby(_) | Step::ForgetStandby(_) => {
-                RequestKind::Independence
-            }
+            Step::Detach(_)
+            | Step::Withdraw(_)
+            | Step::Rejoin(_)
+            | Step::NoteStandby(_)
+            | Step::ForgetStandby(_) => RequestKind::Independence,
             _ => RequestKind::Follow,
         }
     }
@@ -171,6 +173,12 @@ impl Following {
             Step::StepDown(ref step) if step.session == self.session => self.step_down(step),
             Step::TakeBack(session) if session == self.session => self.take_back(parts),
             Step::Withdraw(session) if session == self.session => self.withdraw(parts),
+            Step::Rejoin(session) if session == self.session && self.is_primary() => {
+                parts.ancestry.rejoin();
+                // This voids the same step of another member.
+                self.session = session.wrapping_add(1);
+                true
+            }
             Step::NoteStandby(ref standby) => self.note_standby(standby),
             Step::ForgetStandby(cluster) => {
                 self.standbys.retain(|it| it.cluster != cluster);
