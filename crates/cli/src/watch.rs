@@ -157,8 +157,11 @@ pub(crate) async fn next_response(
 
 /// Returns whether a retry would fail in the same way.
 fn is_final(error: &Error) -> bool {
-    use Code::{InvalidArgument, PermissionDenied, Unauthenticated, Unimplemented};
-    matches!(error.code(), Unimplemented | PermissionDenied | Unauthenticated | InvalidArgument)
+    use Code::{InvalidArgument, OutOfRange, PermissionDenied, Unauthenticated, Unimplemented};
+    matches!(
+        error.code(),
+        Unimplemented | PermissionDenied | Unauthenticated | InvalidArgument | OutOfRange
+    )
 }
 
 fn reason(response: &WatchResponse) -> &str {

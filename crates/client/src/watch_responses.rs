@@ -70,8 +70,9 @@ impl WatchResponses {
     /// Waits for the next response. This method is cancel safe.
     ///
     /// # Errors
-    /// If no endpoint opened the watch within the request timeout; the next call tries again. After
-    /// a response with `canceled`, every call fails with [`Code::Cancelled`].
+    /// If no endpoint opened the watch within the request timeout; the next call tries again. With
+    /// [`Code::OutOfRange`] if the cluster has discarded its history. After that error or a response
+    /// with `canceled`, every call fails with [`Code::Cancelled`].
     pub async fn response(&mut self) -> Result<WatchResponse, Error> {
         poll_fn(|context| self.poll_response(context)).await.unwrap_or_else(|| Err(ended()))
     }
@@ -110,6 +111,11 @@ impl WatchResponses {
                             continue;
                         }
                         Some(Ok(response)) => response,
+                        // The cluster has discarded its history, so the watch must not resume.
+                        Some(Err(status)) if status.code() == Code::OutOfRange => {
+                            self.end();
+                            return Poll::Ready(Some(Err(Error::of_status(&status, true))));
+                        }
                         Some(Err(_)) | None => {
                             self.client.endpoints.move_on_from(*endpoint);
                             self.state = State::opening(&self.client, &self.request, RETRY_PAUSE);

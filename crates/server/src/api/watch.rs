@@ -11,6 +11,7 @@ use crate::base::limits::{WATCH_BURST, WATCH_REQUESTS_MAX, WATCH_WORK_MAX};
 use crate::net::connections::account::Priority;
 use crate::net::connections::charge::Charge;
 use crate::net::connections::shares::Resource;
+use crate::node::following::Continuity;
 use crate::node::shared::{Needs, Shared};
 use crate::node::threads::watching::WatchStream;
 use crate::rpc::auth::ClientCredentials;
@@ -45,8 +46,8 @@ pub(super) const RPCS: &[Rpc] = &[Rpc::streaming(
 struct WatchCall {
     service: Arc<Shared>,
     access: WatchAccess,
-    /// The jumps of the history when the stream began.
-    jumps: u64,
+    /// The state of the history when the stream began.
+    began: Continuity,
     stream: WatchStream,
     /// The memory of its watchers.
     charge: Charge,
@@ -70,7 +71,7 @@ impl Shared {
     ) -> Result<(), Status> {
         let revoked = responses.budget.account.revocation(Resource::Watchers, Priority::Normal);
         let call = WatchCall {
-            jumps: self.published.load().cluster.following.jumps,
+            began: self.continuity_of(&self.published.load()),
             service: self,
             access,
             stream: WatchStream::open(responses.origin()),
@@ -288,8 +289,9 @@ impl WatchCall {
     /// Fills the batch with responses. Returns the next step, with an account if that keeps a view.
     fn read(&mut self, batch: &mut MessageBatch) -> Result<(Next, Option<Hold>), Status> {
         let published = self.service.published.load();
-        if published.cluster.following.jumps != self.jumps {
-            return Err(status::copying());
+        if published.cluster.following.jumps != self.began.jumps {
+            let jump = self.service.continuity_of(&published).jump_since(&self.began);
+            return Err(jump.unwrap_or_else(status::copying));
         }
         self.access.check_again(&self.service, &published, &self.stream)?;
         let header = self.service.header_of(&published);

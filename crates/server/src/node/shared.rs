@@ -163,12 +163,11 @@ impl Shared {
             (self.lifecycle.stopped(), self.leader_contact.subscribe());
         let is_leaderless = |contact: &LeaderContact| *contact == LeaderContact::LongAbsent;
         let mut continuity = self.follower.continuity();
-        let jumps = continuity.borrow().jumps;
+        let before = *continuity.borrow();
         let failure = |it: &Continuity| match it {
             _ if needs.service && it.is_fenced => Some(status::fenced()),
-            _ if it.jumps != jumps => Some(status::copying()),
             // By requiring a leader, a client asks to be told of a member that is not current.
-            _ => (needs.leader && it.is_stale).then(status::no_leader),
+            _ => it.jump_since(&before).or((needs.leader && it.is_stale).then(status::no_leader)),
         };
         tokio::select! {
             biased;

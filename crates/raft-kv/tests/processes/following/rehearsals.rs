@@ -1,10 +1,11 @@
 //! Operators test a standby, and production does not notice.
 
-use raft_kv_client::Get;
+use raft_kv_client::{Get, Watch};
 
 use super::{FAIL_OVER, pair, pair_with, restore};
 use crate::support::archive::{Archive, until_archived};
 use crate::support::block_on;
+use crate::support::cluster::START_LIMIT;
 use crate::support::command::{assert_prints, stdout};
 use crate::support::http1::Http;
 use crate::support::ports::free_port;
@@ -65,7 +66,10 @@ fn detached_copy_accepts_writes_beside_its_source_until_one_command_attaches_it(
         copy.succeeds("del key-a").await;
         assert_both_serve(&production, &copy).await;
         assert_prints(&copy.run("follow promote --yes").await, false, &["follow restart"]);
+        let mut watch = copy.bob().watch(Watch::key("key-a")).await.unwrap();
         copy.succeeds("follow restart --yes").await;
+        let ended = tokio::time::timeout(START_LIMIT, watch.changes()).await.unwrap();
+        assert!(ended.unwrap_err().is_compacted());
         copy.succeeds("follow verify").await;
         assert_eq!(copy.bob().get_text("key-a").await.unwrap().unwrap(), "first");
     });

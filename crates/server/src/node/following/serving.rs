@@ -17,11 +17,25 @@ use tracing::info;
 pub struct Continuity {
     /// Counts the changes of the store that watchers cannot follow.
     pub jumps: u64,
+    /// The last entry that has emptied the store.
+    pub discarded_at: u64,
     pub is_fenced: bool,
     /// Whether this member sends its clients' calls to the source.
     pub relays: bool,
     /// Whether it serves a copy that has stopped following its source, or is far behind.
     pub is_stale: bool,
+}
+
+impl Continuity {
+    /// Returns the error for a call that began in the state `before`, if the history has jumped since.
+    /// After a discard, revisions are reused, so a client must not resume at its own.
+    pub fn jump_since(&self, before: &Continuity) -> Option<Status> {
+        if self.discarded_at == before.discarded_at {
+            (self.jumps != before.jumps).then(status::copying)
+        } else {
+            Some(status::refused(&store::Refusal::Compacted))
+        }
+    }
 }
 
 fn differs() -> Status {
@@ -236,6 +250,7 @@ impl Shared {
         let is_fenced = following.is_fenced();
         Continuity {
             jumps: following.jumps,
+            discarded_at: following.discarded_at,
             is_fenced,
             relays: self.relays(state),
             is_stale: false,
