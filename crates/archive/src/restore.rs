@@ -130,6 +130,10 @@ impl History {
                     (stamp.insert(state).index, second)
                 }
                 Candidate::Missing(after) => return Err(outside(catalog, after, point)),
+                skipped @ Candidate::Skipped(..) => {
+                    let cause = "another cluster may have been primary then";
+                    return Err(ambiguous(second, cause, &[skipped]));
+                }
                 between @ Candidate::Between(..) => {
                     let cause = "a leader stopped before it had recorded the time of its last writes, or its clock was wrong";
                     return Err(ambiguous(second, cause, &[between]));

@@ -1,8 +1,9 @@
 //! Finds the state that a cluster had at a time.
 //!
 //! In the order of the log, a state lasts from its stamp to the next one. With right clocks, one
-//! state thus holds each time. There are several candidates if the stamps run backwards, or if a
-//! leader stopped before it had stamped its last writes. No candidate is ever preferred.
+//! state thus holds each time. There are several candidates if the stamps run backwards, if a
+//! leader stopped before it had stamped its last writes, or before a failover's jump of the revision.
+//! No candidate is ever preferred.
 
 use crate::catalog::{Bound, Catalog, Range, chain};
 use crate::forks::begins_term;
@@ -11,7 +12,7 @@ use crate::history::History;
 use crate::keys::lacks_key;
 use crate::objects::is_fault_of_object;
 use raft::{Entry, Index};
-use replica::{Times, changes_dataset, plausible_seconds, time_record};
+use replica::{SKIPPED_REVISIONS, Times, changes_dataset, plausible_seconds, time_record};
 use std::io;
 use std::ops::{ControlFlow, RangeInclusive};
 use store::Revision;
@@ -25,6 +26,8 @@ pub(crate) enum Candidate {
     Last(Bound),
     /// Any state from the first to the second.
     Between(Bound, Bound),
+    /// The first state, or any that another cluster had before the revision jumped to the second.
+    Skipped(Bound, Bound),
     /// A state in the gap after this range, or else before the oldest one.
     Missing(Option<Range>),
 }
@@ -193,8 +196,13 @@ impl Window {
             let is_undated = |(first, last): &(Index, Index)| {
                 state.index < *last && Some(*first) <= undated_up_to
             };
+            let changed = later.iter().map(|it| it.state).find(|it| it.revision > state.revision);
+            let jump = changed
+                .filter(|it| it.revision.0.saturating_sub(state.revision.0) >= SKIPPED_REVISIONS);
             Some(if is_record && state.second == second {
                 Candidate::Proven(state)
+            } else if let Some(jump) = jump {
+                Candidate::Skipped(state, jump)
             } else if self.changes.iter().any(is_undated) {
                 Candidate::Between(state, next)
             } else if later.iter().any(|it| it.is_record) {
@@ -234,6 +242,9 @@ pub(crate) fn ambiguous(second: u64, cause: &str, candidates: &[Candidate]) -> i
     let describe = |candidate: &Candidate| match candidate {
         Candidate::Proven(state) | Candidate::Last(state) => state.to_string(),
         Candidate::Between(first, last) => format!("any state from {first} to {last}"),
+        Candidate::Skipped(first, last) => {
+            format!("{first}, or a state in the other cluster's archive up to {last}")
+        }
         Candidate::Missing(_) => "a state that the archive lacks".to_owned(),
     };
     let candidates = candidates.iter().map(describe).collect::<Vec<_>>().join(", or ");
@@ -241,4 +252,25 @@ pub(crate) fn ambiguous(second: u64, cause: &str, candidates: &[Candidate]) -> i
         "{} is ambiguous, because {cause}: it may be {candidates}. Choose a revision",
         format_time(second)
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn state_does_not_last_until_a_failover() {
+        let bound =
+            |revision, second| Bound { index: Index(second), revision: Revision(revision), second };
+        let (before, after) = (bound(2, 10), bound(2 + SKIPPED_REVISIONS, 30));
+        for (next, second, expected) in [
+            (bound(3, 30), 15, Candidate::Proven(before)),
+            (after, 10, Candidate::Proven(before)),
+            (after, 15, Candidate::Skipped(before, after)),
+        ] {
+            let stamps = [before, bound(2, 20), next].map(|state| Stamp { state, is_record: true });
+            let window = Window { stamps: stamps.into(), ..Window::default() };
+            assert!(window.candidates(second, None).eq([expected]), "{second}");
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! The map from time to revision, which the leader extends by an entry for each second with writes.
 
+use super::following::SKIPPED_REVISIONS;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use store::Revision;
@@ -46,8 +47,8 @@ pub fn plausible_seconds(now: u64) -> RangeInclusive<u64> {
 
 impl Times {
     /// Returns the samples that may be the state at a second, given the present Unix time. Each
-    /// sample lasts until the next one, so there are several only if a clock was wrong, or a leader
-    /// stopped before it had recorded its last writes.
+    /// sample lasts until the next one, so there are several only if a clock was wrong, a leader
+    /// stopped before it had recorded its last writes, or a failover follows.
     pub fn at(&self, second: u64, now: u64) -> Vec<TimeSample> {
         let (plausible, mut found) = (plausible_seconds(now), Vec::new());
         // The last plausible sample if it is not later, and the last implausible one after it.
@@ -76,8 +77,11 @@ impl Times {
                 self.undated.iter().map(|it| Revision(*it)).rfind(|it| {
                     only.revision < *it && next.is_none_or(|next| *it <= next.revision)
                 });
+            // Before a failover's jump, the other cluster has had writes that this one never stamped.
+            let jump = next.map(|it| it.revision);
+            let jump = jump.filter(|it| it.0.saturating_sub(only.revision.0) >= SKIPPED_REVISIONS);
             found.extend(
-                undated.map(|revision| TimeSample {
+                undated.or(jump).map(|revision| TimeSample {
                     second: next.map_or(now, |it| it.second),
                     revision,
                 }),
@@ -190,6 +194,15 @@ mod tests {
 
     fn sample(second: u64, revision: i64) -> TimeSample {
         TimeSample { second, revision: Revision(revision) }
+    }
+
+    #[test]
+    fn sample_does_not_last_until_a_failover() {
+        let (mut times, epoch) = (Times::default(), 1_700_000_000);
+        let all = [sample(epoch, 2), sample(epoch + 20, 2 + SKIPPED_REVISIONS)];
+        all.into_iter().for_each(|it| times.record(it));
+        assert_eq!(times.at(epoch, epoch + 30), all[..1]);
+        assert_eq!(times.at(epoch + 10, epoch + 30), all);
     }
 
     #[test]
