@@ -41,6 +41,8 @@ pub struct Dataset {
     pub source_level: Option<FeatureLevel>,
     /// Whether the cluster begins with an operator's fence, because another one accepts writes.
     pub is_fenced: bool,
+    /// The standbys of the source, so that `status` fails until each follows again or is forgotten.
+    pub standbys: Vec<wire::checkpoint::KnownStandby>,
 }
 
 impl Dataset {
@@ -83,13 +85,18 @@ pub fn found_cluster<D: Disk>(
     if dataset.ancestry.id() != 0 {
         dataset.ancestry.refound(dataset.store.revision().0, false);
     }
+    let mut following = Following::restored(dataset.generation, dataset.is_fenced);
+    if !dataset.ancestry.is_trial() {
+        following.standbys = std::mem::take(&mut dataset.standbys);
+        following.standbys.retain(|it| it.cluster != identity.cluster);
+    }
     let cluster = ClusterState {
         feature_level: dataset.first_level(),
         ancestry: dataset.ancestry,
         revoked: dataset.revoked,
         members: members.clone(),
         auth: Arc::new(dataset.auth.for_new_history()),
-        following: Following::restored(dataset.generation, dataset.is_fenced),
+        following,
         ..ClusterState::new(Vec::new())
     };
     let mut state = StateMachine::restore(position, dataset.store, cluster, Schedule::default());

@@ -169,6 +169,7 @@ impl Replay {
             source_level: Some(self.state.feature_level()),
             revoked: self.state.cluster().revoked.clone(),
             is_fenced: false,
+            standbys: following.standbys.clone(),
         }
     }
 }

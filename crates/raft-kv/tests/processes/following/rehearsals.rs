@@ -242,6 +242,29 @@ fn relay_serves_serializable_reads_from_its_copy_once_the_source_is_lost() {
 }
 
 #[test]
+fn primary_that_is_restored_from_its_archive_still_lists_its_standby() {
+    block_on(async {
+        let (mut primary, mut standby) = pair(1, 1).await;
+        let url = format!("https://{}", standby.cluster.endpoints()[0]);
+        until("it is listed", async || primary.status().await["standby_urls"][0] == url).await;
+        standby.kill();
+        primary.kill();
+        let folder = tempfile::tempdir().unwrap();
+        let archive = Archive::in_directory(folder.path());
+        primary.cluster.members[0].set_flag("backup-url", &archive.url);
+        primary.start();
+        let revision = put(&primary.bob(), "key-a", "archived").await;
+        until_archived(&primary.cluster, revision, &primary.root_flags()).await;
+        primary.kill();
+        let member = &primary.cluster.members[0];
+        std::fs::remove_dir_all(member.data_dir()).unwrap();
+        assert_prints(&archive.restore(member, "").await, true, &["Restored"]);
+        primary.start();
+        assert!(primary.succeeds("status").await.contains("has not reported for"));
+    });
+}
+
+#[test]
 fn primary_lists_its_standby_after_a_restart_until_an_operator_forgets_it() {
     block_on(async {
         let (mut primary, mut standby) = pair(1, 1).await;
