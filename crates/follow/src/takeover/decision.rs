@@ -120,13 +120,13 @@ impl Candidate {
             Presence::Serves(revision) if is_forced => exceeds(self.raised(revision)),
             _ if is_forced && !is_current => exceeds(self.raised(probed)),
             Presence::Serves(_) => Err(
-                "the source responds, and accepts writes; stop it, or add --force to fence it and \
-                 continue with this cluster's data"
+                "the source responds, and accepts writes; stop it, or run `raft-kv follow promote \
+                 --source-lost --force` to fence it and continue with this cluster's data"
                     .to_owned(),
             ),
             Presence::Fenced(_) => Err(
-                "the source or its primary responds, but is fenced; see `raft-kv follow status`. Add \
-                 --force if no other cluster accepts writes"
+                "the source or its primary responds, but is fenced; see `raft-kv follow status`. If no \
+                 other cluster accepts writes, run `raft-kv follow promote --source-lost --force`"
                     .to_owned(),
             ),
             Presence::Refuses(error) if !is_forced => Err(format!(

@@ -179,7 +179,7 @@ impl Installation<'_> {
             Some(urls) => format!(
                 "This cluster is fenced, because the other one of its pair accepts writes. If the \
                  restored data is the\nbetter one, run `raft-kv follow fence` there, and `raft-kv follow \
-                 unfence` here. Otherwise discard it,\nand make this cluster a standby: `raft-kv follow \
+                 promote --source-lost --force` here.\nOtherwise discard it, and make this cluster a standby: `raft-kv follow \
                  restart {urls}`.\n"
             ),
             None if self.options.intent() == Intent::Restore && self.bundle.follower.is_some() => {
