@@ -30,6 +30,9 @@ INVALID = {
     "restore.enabled=true": "set backup.url",
     "restore.snapshotPath=a.db": "need each other",
     "restore.snapshotPath=a.db,restore.snapshotClaimName=a,restore.history=b": "only to an archive",
+    f"{ARCHIVE},restore.enabled=true,restore.snapshotPath=a.db,restore.snapshotClaimName=a": (
+        "two sources"
+    ),
     "restore.toTime=10m ago": "toTime",
     f"{ARCHIVE},restore.toTime=2026-01-01T00:00:00Z,restore.toRevision=5": "exclude each other",
     "extraArgs={--force-new-cluster}": "must not have --force-new-cluster",
