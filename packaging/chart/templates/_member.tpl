@@ -99,6 +99,9 @@ spec:
         - name: ETCD_ROOT_PASSWORD
           valueFrom:
             secretKeyRef: {name: {{ quote . }}, key: password}
+        # The entry point then refuses an empty password.
+        - name: ALLOW_NONE_AUTHENTICATION
+          value: "no"
         {{- end }}
         {{- /* For `kubectl exec`. A variable in `extraEnv` replaces its default. */}}
         {{- $defaults := dict }}
