@@ -149,6 +149,11 @@ fn command(
     }
     // A member with arguments listens only where they say, as in etcd.
     if is_default && !is_set("ETCD_LISTEN_CLIENT_URLS") {
+        if is_set("ETCD_IMPORT_ETCD_DATA") {
+            return Err("this image would serve etcd's data on all addresses; set ETCD_LISTEN_CLIENT_URLS, \
+                 to http://localhost:2379 as in etcd, or to http://0.0.0.0:2379 as in Bitnami's image"
+                .to_owned());
+        }
         let is_tls =
             ["ETCD_CERT_FILE", "ETCD_TRUSTED_CA_FILE", "ETCD_AUTO_TLS"].into_iter().any(is_set);
         let scheme = if is_tls { "https" } else { "http" };
@@ -201,5 +206,7 @@ mod tests {
             let words = command(words, &|name| name == variable, directory).unwrap();
             assert_eq!(words.join(" ".as_ref()), *expected, "{given:?} with {variable:?}");
         }
+        let imports = command(Vec::new(), &|name| name == "ETCD_IMPORT_ETCD_DATA", |_| Ok(None));
+        assert!(imports.unwrap_err().contains("set ETCD_LISTEN_CLIENT_URLS"));
     }
 }
