@@ -193,7 +193,8 @@ fn end(exit: &Exit, is_stopping: Cancelled<'_>) -> ! {
         program.arg0(name);
     }
     // Files and sockets close with it, and so does the lock of the data directory.
-    let error = program.args(arguments).exec();
+    let error =
+        file_owner::return_to_root().err().unwrap_or_else(|| program.args(arguments).exec());
     fatal(&format!("cannot restart the member: {error}. Start it manually"));
 }
 

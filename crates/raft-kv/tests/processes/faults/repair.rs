@@ -6,8 +6,8 @@
 //! | `RAFT_KV_DAMAGES` | number of damaged places, 8 |
 //! | `RAFT_KV_SEED` | repeats the choices of a run |
 
-use std::fs::OpenOptions;
-use std::os::unix::fs::FileExt as _;
+use std::fs::{OpenOptions, Permissions};
+use std::os::unix::fs::{FileExt as _, PermissionsExt as _, chown};
 use std::path::Path;
 use std::process::Output;
 use std::time::Instant;
@@ -17,7 +17,7 @@ use proto::etcdserverpb as pb;
 use splitmix64::SplitMix64;
 
 use crate::support::cluster::{
-    Cluster, Kind, START_LIMIT, short_log_mib, wait_until_member_serves,
+    Cluster, Kind, Member, START_LIMIT, short_log_mib, wait_until_member_serves,
 };
 use crate::support::command::{Run as _, raft_kv};
 use crate::support::files::{SECTOR, damage};
@@ -171,9 +171,22 @@ fn change_memory(process: u32, text: &[u8], first: u8) {
     }
 }
 
+/// Restarts a member on a directory of another user, with its flags in a file that only root can read.
+async fn give_away_data_dir(member: &mut Member) {
+    member.terminate();
+    chown(member.data_dir(), Some(65_534), Some(65_534)).unwrap();
+    let file = member.folder.join("config.yaml");
+    let line = |flag: &String| format!("{}\n", flag[2..].replacen('=', ": ", 1));
+    std::fs::write(&file, String::from_iter(member.flags.iter().map(line))).unwrap();
+    std::fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
+    member.flags = vec![format!("--config-file={}", file.display())];
+    member.start();
+    wait_until_member_serves(member).await;
+}
+
 /// No checksum finds a bit that flips, decides a transaction, and flips back.
 #[test]
-#[ignore = "slow; `.ci/nightly full` runs it"]
+#[ignore = "slow, and needs root; `.ci/nightly full` runs it"]
 fn a_member_whose_memory_changes_is_outvoted_and_serves_the_right_value_again() {
     run_alone(async {
         const VALUE: &str = "a value that all members had";
@@ -182,6 +195,8 @@ fn a_member_whose_memory_changes_is_outvoted_and_serves_the_right_value_again() 
         let cluster = &mut Cluster::start(Kind::RaftKv, 3, &[]).await;
         let (leader, endpoints) = (cluster.leader().await, cluster.endpoints());
         let (faulty, writer) = ((leader + 1) % 3, Connection::new(&endpoints[leader], START_LIMIT));
+        // The repair restarts the member, which must then still be root.
+        give_away_data_dir(&mut cluster.members[faulty]).await;
         let read = async || {
             let request = get_request("a");
             let found = Connection::new(&endpoints[faulty], START_LIMIT).range(request).await;

@@ -29,8 +29,32 @@ pub fn create_files_for_owner_of(directory: &Path) -> io::Result<()> {
     Ok(process::set_parent_process_death_signal(death_signal)?)
 }
 
+/// Undoes [`create_files_for_owner_of`] for this thread. A program that it executes would otherwise
+/// begin without root's capabilities.
+///
+/// # Errors
+/// When it may not change its user.
+#[cfg(target_os = "linux")]
+pub fn return_to_root() -> io::Result<()> {
+    use rustix::{process, thread};
+
+    if process::getuid().is_root() && !process::geteuid().is_root() {
+        let death_signal = process::parent_process_death_signal().unwrap_or_default();
+        thread::set_thread_res_uid(None, process::getuid(), None)?;
+        thread::set_thread_res_gid(None, process::getgid(), None)?;
+        process::set_parent_process_death_signal(death_signal)?;
+    }
+    Ok(())
+}
+
 /// Does nothing, because a thread cannot keep root's rights under another user.
 #[cfg(not(target_os = "linux"))]
 pub fn create_files_for_owner_of(_: &Path) -> io::Result<()> {
+    Ok(())
+}
+
+/// Does nothing, because the user has not changed.
+#[cfg(not(target_os = "linux"))]
+pub fn return_to_root() -> io::Result<()> {
     Ok(())
 }
