@@ -52,12 +52,18 @@ impl RootPassword {
     /// Returns the password.
     ///
     /// # Errors
-    /// When its file cannot be read, or it is too long.
+    /// When its file cannot be read, or it is too long or ends with a line break.
     pub fn read(&self) -> Result<String, String> {
         let password = match self {
             RootPassword::Text(text) => text.clone(),
             RootPassword::File(path) => first_line("root-password-file", path)?,
         };
+        // Removing it would lock out the clients that read the same variable or Secret.
+        if password.ends_with(['\n', '\r']) {
+            return Err("the root password ends with a line break, which a person cannot type; \
+                        remove it from the variable or the Secret"
+                .to_owned());
+        }
         if password.len() > PASSWORD_BYTES_MAX {
             return Err(format!(
                 "the root password exceeds {PASSWORD_BYTES_MAX} bytes; shorten it"

@@ -41,10 +41,12 @@ fn founders_enable_authentication_before_they_serve_also_after_a_kill() {
 }
 
 #[test]
-fn password_comes_from_a_file_that_must_be_valid_at_the_founding() {
+fn password_from_a_flag_or_a_file_must_be_valid_at_the_founding() {
     block_on(async {
         let mut cluster = Cluster::new(Kind::RaftKv, 1, &[]);
         let (file, member) = (cluster.folder().join("password"), &mut cluster.members[0]);
+        member.set_flag("root-password", "secret\n");
+        is_refused(member, "ends with a line break").await;
         member.set_flag("root-password-file", file.to_str().unwrap());
         is_refused(member, "cannot use --root-password-file").await;
         std::fs::write(&file, "x".repeat(73)).unwrap();
