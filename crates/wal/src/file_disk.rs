@@ -18,7 +18,7 @@ use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
@@ -59,6 +59,8 @@ struct Directory {
     handle: File,
     /// The inode of the file whose lock this process took last; 0 if there is none.
     locked_inode: AtomicU64,
+    /// Whether the files were found wiped or replaced, and the locked one has not returned since.
+    has_lost_files: AtomicBool,
     read_only: bool,
     calls: Calls,
     /// Held by the thread that frees a removed file: one at a time does.
@@ -68,7 +70,7 @@ struct Directory {
     deadlines: Deadlines,
     /// Whether the file system can refuse a read that would wait, as far as is known.
     #[cfg(target_os = "linux")]
-    reads_without_waiting: std::sync::atomic::AtomicBool,
+    reads_without_waiting: AtomicBool,
 }
 
 /// The system calls that the files of a directory use.
@@ -143,6 +145,7 @@ impl FileDisk {
             path,
             handle,
             locked_inode,
+            has_lost_files: false.into(),
             read_only,
             calls,
             freeing,
@@ -198,12 +201,18 @@ impl FileDisk {
         }
         let locked = self.directory.locked_inode.load(Ordering::Relaxed);
         let is_missing = |name: String| matches!(self.path().join(name).try_exists(), Ok(false));
-        match (locked != 0).then(|| self.path().join(LOCK_NAME).metadata()) {
-            Some(Ok(lock)) if lock.is_file() && lock.ino() != locked => gone("replaced"),
+        let has_lost_files = &self.directory.has_lost_files;
+        let loss = match (locked != 0).then(|| self.path().join(LOCK_NAME).metadata()) {
+            Some(Ok(lock)) if lock.is_file() && lock.ino() != locked => Some("replaced"),
+            // A copy of restored files may bring META before LOCK.
+            Some(Err(_)) if has_lost_files.load(Ordering::Relaxed) => Some("wiped"),
             // No fault of one file removes LOCK and all copies of META.
-            Some(Err(_)) if crate::meta::names().all(is_missing) => gone("wiped"),
-            _ => Ok(self.path()),
-        }
+            Some(Err(_)) if crate::meta::names().all(is_missing) => Some("wiped"),
+            Some(Err(_)) => return Ok(self.path()),
+            _ => None,
+        };
+        has_lost_files.store(loss.is_some(), Ordering::Relaxed);
+        loss.map_or(Ok(self.path()), gone)
     }
 
     /// Returns the size of the directory's file system in bytes; 0 if that is unknown.
@@ -275,7 +284,10 @@ impl Disk for FileDisk {
     fn probe(&self) -> io::Result<()> {
         // A new modification time needs no space, and a sync must write it to the device.
         let touch = || {
-            let file = OpenOptions::new().write(true).open(self.file_path(LOCK_NAME)?)?;
+            let file = match OpenOptions::new().write(true).open(self.file_path(LOCK_NAME)?) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => File::open(self.path())?,
+                file => file?,
+            };
             // Unlike a given time, this needs no ownership of the file.
             let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
             futimens(&file, &Timestamps { last_access: now, last_modification: now })?;

@@ -172,3 +172,31 @@ fn readers_find_no_damage_while_the_log_is_written_and_replaced() {
         });
     });
 }
+
+#[test]
+fn wiped_directory_stays_lost_until_its_own_lock_returns() {
+    with_each_disk(|disk| {
+        let _wal = Wal::create(disk.clone(), IDENTITY, options()).unwrap();
+        let away = tempfile::tempdir().unwrap();
+        for file in std::fs::read_dir(disk.path()).unwrap().map(Result::unwrap) {
+            std::fs::rename(file.path(), away.path().join(file.file_name())).unwrap();
+        }
+        assert!(disk.own_path().is_err());
+        std::fs::copy(away.path().join("META.0"), disk.path().join("META.0")).unwrap();
+        assert!(disk.own_path().is_err());
+        std::fs::rename(away.path().join("LOCK"), disk.path().join("LOCK")).unwrap();
+        assert!(disk.own_path().is_ok());
+        std::fs::remove_file(disk.path().join("LOCK")).unwrap();
+        assert!(disk.own_path().is_ok(), "LOCK alone may be removed");
+    });
+}
+
+#[test]
+fn probe_writes_although_the_lock_file_was_removed() {
+    with_each_disk(|disk| {
+        let directory = std::fs::File::open(disk.path()).unwrap();
+        directory.set_modified(std::time::UNIX_EPOCH).unwrap();
+        wal::Disk::probe(&disk).unwrap();
+        assert!(directory.metadata().unwrap().modified().unwrap() > std::time::UNIX_EPOCH);
+    });
+}
