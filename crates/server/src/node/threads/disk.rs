@@ -87,16 +87,20 @@ pub fn start<D: Disk>(
     tasks::spawn_thread("fetch", move || {
         read(reader, &read_queue, &read_inbox).unwrap_or_else(read_fail)
     })?;
-    let writer = DiskWriter::new(storage);
+    let mut writer = DiskWriter::new(storage);
     let write_inbox = inbox.clone();
     let disk = tasks::spawn_thread("disk", move || {
-        write(writer, &write_queue, &write_inbox, &metrics).unwrap_or_else(fail)
+        write(&mut writer, &write_queue, &write_inbox, &metrics)
+            .or_else(
+                |error| if stops_while_gone(&writer, &write_queue) { Ok(()) } else { Err(error) },
+            )
+            .unwrap_or_else(fail)
     })?;
     Ok((DiskHandle { writes, reads }, disk))
 }
 
 fn write<D: Disk>(
-    mut writer: DiskWriter<D>,
+    writer: &mut DiskWriter<D>,
     queue: &Receiver<Write>,
     inbox: &NodeInbox,
     metrics: &Metrics,
@@ -106,9 +110,9 @@ fn write<D: Disk>(
     loop {
         if writer.has_changed_space() || Instant::now() >= measure_at {
             measure_at = Instant::now() + SPACE_INTERVAL;
-            is_in_place = check_place(&writer, is_in_place);
+            is_in_place = check_place(writer, is_in_place);
             if is_in_place {
-                measure(&mut writer, inbox, metrics)?;
+                measure(writer, inbox, metrics)?;
             }
         }
         // A blocked write is retried after each request, because that may be a release.
@@ -148,7 +152,7 @@ fn write<D: Disk>(
             return Ok(());
         }
         if probes && is_in_place {
-            probe(&writer, inbox)?;
+            probe(writer, inbox)?;
         }
     }
 }
@@ -167,6 +171,24 @@ fn check_place<D: Disk>(writer: &DiskWriter<D>, was_in_place: bool) -> bool {
         );
     }
     checked.is_ok()
+}
+
+/// Delays the exit after a failed write for the same reason, while the directory is gone. Returns
+/// whether the member has stopped meanwhile.
+fn stops_while_gone<D: Disk>(writer: &DiskWriter<D>, queue: &Receiver<Write>) -> bool {
+    // An error of the system is a failure of the disk.
+    let is_gone = || writer.check_place().is_err_and(|error| error.raw_os_error().is_none());
+    if is_gone() {
+        check_place(writer, true);
+    }
+    while is_gone() {
+        if let Ok(Write::Stop) | Err(RecvTimeoutError::Disconnected) =
+            queue.recv_timeout(SPACE_INTERVAL)
+        {
+            return true;
+        }
+    }
+    false
 }
 
 fn measure<D: Disk>(
@@ -323,6 +345,34 @@ mod tests {
         assert_eq!(*TOLD.lock().unwrap(), ["input/output error"]);
         let mut rest = std::iter::from_fn(|| messages.try_recv().ok());
         assert!(!rest.any(|it| matches!(it, NodeMessage::Event(NodeEvent::Persisted(_), _))));
+    }
+
+    #[test]
+    fn write_that_finds_the_directory_gone_does_not_end_the_member() {
+        let folder = tempfile::tempdir().unwrap();
+        let disk = wal::FileDisk::create(folder.path().join("data")).unwrap();
+        let identity = Identity { cluster: 1, member: 2 };
+        let options = Options { segment_bytes: 64 << 10, ..Options::default() };
+        let storage = Storage::start(disk.clone(), identity, options, 1).unwrap().storage;
+        let ((inbox, mut messages), halt) = (unbounded_channel(), Halt::new(|_| ()));
+        let (work, thread) = start(storage, &inbox, &Arc::new(Metrics::new()), &halt).unwrap();
+        work.send(Work::Persist(persist(1)));
+        assert_eq!(next(&mut messages), "Ticket(1)");
+        std::fs::rename(disk.path(), folder.path().join("moved")).unwrap();
+        // A new term is written to META, which is opened by its name.
+        let hard_state = Some(HardState { term: Term(2), vote: None });
+        work.send(Work::Persist(Persist { hard_state, ..persist(2) }));
+        for ticket in 3..6 {
+            let mut long = persist(ticket);
+            long.entries[0].payload = vec![1; 100 << 10].into();
+            work.send(Work::Persist(long));
+        }
+        // A stop in the same batch as the failed write would have been taken already.
+        while !thread.is_finished() {
+            work.send(Work::Stop);
+            std::thread::yield_now();
+        }
+        assert!(!halt.is_halted());
     }
 
     #[test]
