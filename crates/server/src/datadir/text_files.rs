@@ -32,8 +32,10 @@ pub const RESTORED: &str = "restored\n";
 /// The file that says that the member has founded or taken over a cluster with `--root-password`,
 /// and has not yet seen authentication enabled.
 pub const UNPROTECTED: &str = "UNPROTECTED";
+/// The file that names the directory of the archive that the member has last opened.
+const ARCHIVE: &str = "ARCHIVE";
 /// The text files of a member. Each begins with `raft-kv`.
-pub(super) const TEXT_FILES: [&str; 4] = [MEMBERS, UNFINISHED, ADVERTISED, UNPROTECTED];
+pub(super) const TEXT_FILES: [&str; 5] = [MEMBERS, UNFINISHED, ADVERTISED, UNPROTECTED, ARCHIVE];
 
 /// Reads the members of the cluster; `None` if the directory has no list.
 ///
@@ -73,7 +75,25 @@ pub fn write_advertised(path: &Path, urls: &[Url]) -> io::Result<()> {
     }
     let text = format!("{ADVERTISED_TITLE}{}\n", to_list(urls));
     with_reserve(path, || write_synced(&path.join(ADVERTISED), &text))?;
-    File::open(path)?.sync_all()
+    whole_files::sync_directory(path)
+}
+
+/// Returns whether the archive that the member has last opened is this directory.
+pub fn has_opened_archive(path: &Path, archive: &Path) -> bool {
+    read(path, ARCHIVE).is_ok_and(|bytes| bytes == archive_text(archive).as_bytes())
+}
+
+/// Records that durably. A torn file counts as another archive.
+///
+/// # Errors
+/// The system's error.
+pub fn note_opened_archive(path: &Path, archive: &Path) -> io::Result<()> {
+    write_synced(&path.join(ARCHIVE), &archive_text(archive))?;
+    whole_files::sync_directory(path)
+}
+
+fn archive_text(archive: &Path) -> String {
+    format!("raft-kv archive 1\n{}\n", archive.display())
 }
 
 /// Creates or removes the file [`UNPROTECTED`], durably.
@@ -87,7 +107,7 @@ pub fn set_unprotected(path: &Path, is_unprotected: bool) -> io::Result<()> {
         (false, true) => fs::remove_file(file)?,
         (false, false) => return Ok(()),
     }
-    File::open(path)?.sync_all()
+    whole_files::sync_directory(path)
 }
 
 /// Writes the members of the cluster, durably, unless they are there: a crash leaves the whole new file or the old one.
@@ -104,7 +124,7 @@ pub fn write_members(path: &Path, cluster: &Cluster) -> io::Result<()> {
         write_synced(&unfinished, &text)?;
         fs::rename(&unfinished, path.join(MEMBERS))
     })?;
-    File::open(path)?.sync_all()
+    whole_files::sync_directory(path)
 }
 
 /// Writes a small file in this directory, with space from the reserve if the disk is full.

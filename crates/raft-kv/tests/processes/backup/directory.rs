@@ -182,3 +182,21 @@ fn time_names_the_same_state_for_get_and_restore() {
         assert_eq!(stdout(client(&cluster, "get key").await), "key\nold\n");
     });
 }
+
+#[test]
+fn restart_without_the_mount_fails_the_backup_until_it_returns() {
+    block_on(async {
+        let mount = tempfile::tempdir().unwrap();
+        let (path, away) = (mount.path().join("archive"), mount.path().join("away"));
+        let mut cluster = Archive::in_directory(&path).start_cluster(1).await;
+        until_archived(&cluster, 1, "").await;
+        cluster.members[0].kill();
+        fs::rename(&path, &away).unwrap();
+        cluster.members[0].start();
+        cluster.wait_until_serving().await;
+        until("the backup fails", async || status(&cluster, "").await["state"] == "failing").await;
+        assert!(!path.exists());
+        fs::rename(&away, &path).unwrap();
+        until_archived(&cluster, put(&cluster, "key value").await, "").await;
+    });
+}

@@ -1,6 +1,7 @@
 //! The thread that uploads to the backup archive while this member leads, and otherwise checks it.
 
 use crate::base::limits::{BACKUP_FINISH_TIMEOUT, BACKUP_OPEN_TIMEOUT, BACKUP_POLL};
+use crate::datadir::text_files::{has_opened_archive, note_opened_archive};
 use crate::node::shared::Shared;
 use crate::node::threads::inbox::NodeInbox;
 use crate::node::threads::pending_requests::{self, PendingHandle};
@@ -11,6 +12,7 @@ use raft::Index;
 use replica::{BackupSource, Input, NodeEvent, ReadState};
 use std::cell::Cell;
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -34,8 +36,8 @@ struct Member {
     config: BackupConfig,
     files: BackupSource<FileDisk>,
     inbox: NodeInbox,
-    /// Whether a missing directory is created. Once the archive has been opened, that
-    /// would hide a lost mount.
+    /// Whether a missing directory may be created. Once the archive has been opened, even before a
+    /// restart, that would hide a lost mount.
     may_create: Cell<bool>,
 }
 
@@ -92,8 +94,11 @@ impl archive::Member for Member {
                 ));
             }
             let (location, creates) = (self.config.location.clone(), self.may_create.get());
+            let data = self.service.setup.dir.files.clone();
             let opened = spawn_blocking(move || {
-                location.directory().filter(|_| creates).map_or(Ok(()), create_directory)?;
+                if let Some(directory) = location.directory().filter(|_| creates) {
+                    create_directory(directory, &data)?;
+                }
                 Archive::open(&location)
             });
             let hangs =
@@ -138,16 +143,25 @@ impl archive::Member for Member {
     }
 }
 
-/// Creates an archive's directory, but no parent, which may be a missing mount. Opening reports that.
-fn create_directory(directory: &std::path::Path) -> io::Result<()> {
+/// Creates an archive's directory, unless the member with this `data` has had it before. Creates no
+/// parent. Either may be a missing mount, which opening reports.
+fn create_directory(directory: &Path, data: &Path) -> io::Result<()> {
+    if has_opened_archive(data, directory) {
+        return Ok(());
+    }
     match whole_files::create_directory(directory, 0o700) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io::Error::new(
+        Ok(()) => {
+            // A full data disk must not stop the backup. The next start retries.
+            let _ = note_opened_archive(data, directory);
+            Ok(())
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(io::Error::new(
             error.kind(),
             format!(
                 "cannot create {}: {error}; let the member's user write to its parent",
                 directory.display()
             ),
         )),
-        _ => Ok(()),
     }
 }
