@@ -242,19 +242,21 @@ impl CheckedTarget {
     }
 }
 
-/// Returns the data directories beside one, each with the revision of its newest checkpoint. Runbooks
-/// rename the old directory, or restore into a new one next to it.
+/// Returns the data directories beside and within one, each with the revision of its newest
+/// checkpoint. Runbooks rename the old directory or its `member`, or restore into a new one next to it.
 fn directories_near(data_dir: &Path) -> Vec<(i64, PathBuf)> {
     let Ok(own) = data_dir.canonicalize() else { return Vec::new() };
-    let siblings = own.parent().and_then(|it| it.read_dir().ok()).into_iter().flatten().flatten();
+    let entries = own.ancestors().take(2).flat_map(Path::read_dir).flatten().flatten();
     let others =
-        siblings.filter(|it| it.file_type().is_ok_and(|kind| kind.is_dir())).map(|it| it.path());
+        entries.filter(|it| it.file_type().is_ok_and(|kind| kind.is_dir())).map(|it| it.path());
     let revision = |path: &Path| {
         replica::newest_revision(
             &FileDisk::open_read_only(DataDir::existing(path).ok()?.files).ok()?,
         )
     };
-    others.filter(|it| *it != own).filter_map(|path| Some((revision(&path)?, path))).collect()
+    let restored = DataDir::new(&own);
+    let others = others.filter(|it| *it != restored.root && *it != restored.files);
+    others.filter_map(|path| Some((revision(&path)?, path))).collect()
 }
 
 /// Describes the feature level of the restored cluster, unless that is the latest.

@@ -141,6 +141,11 @@ fn restore_warns_of_a_higher_revision_in_the_old_directory_or_the_archive() {
             true,
             &["data.old has reached revision 5001", "--bump-revision=1000005001"],
         );
+        // The manual renames only the folder `member`.
+        std::fs::remove_dir_all(member.files_dir()).unwrap();
+        std::fs::rename(old.join("member"), member.data_dir().join("member.old")).unwrap();
+        let again = run(&[], &format!("{restore}=1000 {flags}")).await;
+        assert_prints(&again, true, &["member.old has reached revision 5001"]);
         [old, member.data_dir()].iter().for_each(|it| std::fs::remove_dir_all(it).unwrap());
         let third = run(&variable, &format!("{restore}=1000 {flags}")).await;
         assert_prints(&third, true, &["in the archive has reached revision 5001"]);
