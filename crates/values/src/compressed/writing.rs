@@ -161,4 +161,18 @@ mod tests {
         assert_eq!(compressor.add(&values), 0);
         assert_eq!(compressor.parts[1], values[0]);
     }
+
+    /// A reader takes bytes of the value's length for the value itself.
+    #[test]
+    fn frame_as_long_as_its_value_is_replaced_by_that_value() {
+        let samples = [Bytes::from(vec![7; 1000])];
+        let mut compressor = Compressor::new(Compression::default(), &samples, 1 << 20).unwrap();
+        let noise = splitmix64::SplitMix64::new(1).bytes(100);
+        let mut values = (0..100).map(|len| Bytes::from([&noise[..], &noise[..len]].concat()));
+        let mut frame = Vec::with_capacity(1000);
+        let value = values.find(|it| compressor.context.compress2(&mut frame, it) == Ok(it.len()));
+        let values = [value.unwrap()];
+        compressor.add(&values);
+        assert_eq!(compressor.parts, values);
+    }
 }

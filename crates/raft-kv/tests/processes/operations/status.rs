@@ -8,7 +8,7 @@ use tonic::Code;
 
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, connect};
-use crate::support::command::{assert_prints, run};
+use crate::support::command::{Run as _, assert_prints, raft_kv, run};
 use crate::support::http1::Http;
 use crate::support::kv::Connection;
 use crate::support::members::succeeds;
@@ -77,6 +77,12 @@ fn status_and_console_get_the_same_problem_when_one_member_holds_upgrades() {
         let mut http = Http::new(&cluster.members[0].endpoint());
         let gathered = http.ok("/v3/raftkv/status/gather", "");
         assert!(gathered["problems"].to_string().contains(CAUSE), "{gathered}");
+        // The handshake has carried the flag, so the first member would not raise the level either.
+        let words = format!("--endpoints={} -w json upgrade status", cluster.members[0].endpoint());
+        let upgrade: Value = serde_json::from_str(&raft_kv(&words).succeeds()).unwrap();
+        let members = upgrade["members"].as_array().unwrap().iter();
+        let holding = members.filter(|it| it["holdsUpgrade"] == true).map(|it| &it["name"]);
+        assert_eq!(Vec::from_iter(holding), ["m2"]);
     });
 }
 
