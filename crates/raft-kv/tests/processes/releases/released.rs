@@ -16,6 +16,7 @@ use crate::support::archive::{Archive, until_archived};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member};
 use crate::support::command::{Run as _, assert_prints, put, raft_kv, stdout};
+use crate::support::ports::free_port;
 use crate::support::store::until;
 
 /// Distance in bytes at which `tests/released/record` XORs a file with itself.
@@ -28,7 +29,7 @@ const VOLATILE_FIELDS: [&str; 4] = ["raft_term", "clientURLs", "Endpoint", "ttl"
 const ROOT: &str = "--user=root:secret";
 
 /// The releases that have a snapshot and an archive.
-const WITH_BACKUPS: [&str; 3] = ["53932d2a", "0.2.0", "0.3.0"];
+const WITH_BACKUPS: [&str; 4] = ["53932d2a", "0.2.0", "0.3.0", "0.4.0"];
 
 #[test]
 fn data_directory_of_dc088a5_keeps_its_contents() {
@@ -53,6 +54,71 @@ fn data_directory_of_0_2_0_keeps_its_contents() {
 #[test]
 fn data_directory_of_0_3_0_keeps_its_contents() {
     block_on(open_write_and_restart("0.3.0"));
+}
+
+#[test]
+fn data_directory_of_0_4_0_keeps_its_contents() {
+    block_on(open_write_and_restart("0.4.0"));
+}
+
+#[test]
+fn data_directory_of_0_4_0_keeps_its_history_standby_and_revocations() {
+    block_on(async {
+        let mut cluster = Cluster::new(Kind::RaftKv, 1, &["--auto-tls"]);
+        let member = &mut cluster.members[0];
+        install(&fixture("0.4.0"), member);
+        // Only a member with TLS reports revocations.
+        let urls = format!("http://{},https://127.0.0.1:{}", member.endpoint(), free_port());
+        member.set_flag("listen-client-urls", &urls);
+        start(member).await;
+        assert_kept(
+            &fs::read_to_string(fixture("0.4.0/following.json")).unwrap().parse().unwrap(),
+            &query(member, &[ROOT, "follow", "status"]),
+        );
+        let status = String::from_utf8(run(member, &[ROOT, "status"]).stdout).unwrap();
+        assert!(status.contains("2 revoked (a8446fc3)"), "{status}");
+    });
+}
+
+#[test]
+fn setup_folders_of_0_4_0_keep_all_but_the_renewed_certificates() {
+    let (recorded, copy) = (fixture("0.4.0/setup"), tempfile::tempdir().unwrap());
+    copy_tree(&recorded, copy.path());
+    for (folder, bundle) in [("raft-kv-cluster", "m1.bundle"), ("raft-kv-standby", "m11.bundle")] {
+        raft_kv("setup renew --force --dir").arg(copy.path().join(folder)).succeeds();
+        let both = |name: &str| {
+            [&*recorded, copy.path()]
+                .map(|it| fs::read_to_string(it.join(folder).join(name)).unwrap())
+        };
+        for name in ["ca.crt", "ca.key", "backup.key", "settings.env", "revoked.crl"] {
+            let [old, new] = both(name);
+            assert_eq!(old, new, "{folder}/{name}");
+        }
+        let [old, new] = both("issued.txt");
+        assert!(old.lines().all(|line| new.contains(line)), "{new}");
+        let [old, new] = both("cluster.json").map(|it| it.parse().unwrap());
+        assert_kept(&old, &new);
+        let [mut old, new]: [Value; 2] =
+            both(bundle).map(|it| it.lines().nth(1).unwrap().parse().unwrap());
+        for name in ["certificate", "key", "follow_certificate", "follow_key"] {
+            assert!(new[name].is_string() && new[name] != old[name], "{bundle}: {name}");
+            old[name] = new[name].clone();
+        }
+        assert_kept(&old, &new);
+    }
+}
+
+/// Asserts that two values are equal, apart from fields that a later release has added.
+fn assert_kept(old: &Value, new: &Value) {
+    match (old, new) {
+        (Value::Object(fields), _) => {
+            fields.iter().for_each(|(name, it)| assert_kept(it, &new[name]))
+        }
+        (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
+            old.iter().zip(new).for_each(|(old, new)| assert_kept(old, new));
+        }
+        _ => assert_eq!(old, new),
+    }
 }
 
 #[test]
@@ -90,7 +156,11 @@ fn snapshots_restore_keys_leases_and_users() {
             assert_state(member, RecordedArchive::copy(&format!("{release}/archive")).newest());
             assert_leases_and_users(member);
             // Earlier snapshots record no level.
-            let level = if release == "0.3.0" { 19 } else { 15 };
+            let level = match release {
+                "0.4.0" => 20,
+                "0.3.0" => 19,
+                _ => 15,
+            };
             assert_eq!(query(member, &[ROOT, "upgrade", "status"])["featureLevel"], level);
         }
     });
