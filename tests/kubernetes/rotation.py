@@ -1,4 +1,4 @@
-"""Replaces the etcd CA by the steps of docs/kubernetes.md, without restarting a member."""
+"""Replaces the etcd CA by the steps of docs/reference/security.md, without restarting a member."""
 
 import shutil
 import signal

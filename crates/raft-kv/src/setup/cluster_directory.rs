@@ -329,7 +329,7 @@ impl ClusterDirectory {
         if !pair.is_valid_in(RENEWAL_DAYS) {
             cli::print_error(format_args!(
                 "Warning: the certificate {} expires with the CA, within {RENEWAL_DAYS} days; \
-                 renew ca.crt as docs/security.md describes.",
+                 renew ca.crt as docs/certificates.md describes.",
                 subject.file_stem()
             ));
         }
