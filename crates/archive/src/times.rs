@@ -12,7 +12,7 @@ use crate::history::History;
 use crate::keys::lacks_key;
 use crate::objects::is_fault_of_object;
 use raft::{Entry, Index};
-use replica::{SKIPPED_REVISIONS, Times, changes_dataset, plausible_seconds, time_record};
+use replica::{Times, changes_dataset, is_failover, plausible_seconds, time_record};
 use std::io;
 use std::ops::{ControlFlow, RangeInclusive};
 use store::Revision;
@@ -197,8 +197,7 @@ impl Window {
                 state.index < *last && Some(*first) <= undated_up_to
             };
             let changed = later.iter().map(|it| it.state).find(|it| it.revision > state.revision);
-            let jump = changed
-                .filter(|it| it.revision.0.saturating_sub(state.revision.0) >= SKIPPED_REVISIONS);
+            let jump = changed.filter(|it| is_failover(state.revision, it.revision));
             Some(if is_record && state.second == second {
                 Candidate::Proven(state)
             } else if let Some(jump) = jump {
@@ -262,7 +261,7 @@ mod tests {
     fn state_does_not_last_until_a_failover() {
         let bound =
             |revision, second| Bound { index: Index(second), revision: Revision(revision), second };
-        let (before, after) = (bound(2, 10), bound(2 + SKIPPED_REVISIONS, 30));
+        let (before, after) = (bound(2, 10), bound(2 + replica::SKIPPED_REVISIONS, 30));
         for (next, second, expected) in [
             (bound(3, 30), 15, Candidate::Proven(before)),
             (after, 10, Candidate::Proven(before)),

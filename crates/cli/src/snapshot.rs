@@ -99,7 +99,7 @@ async fn download(client: &Client, writer: Sender<Bytes>) -> Result<String, Erro
     Ok(version)
 }
 
-/// Writes the blobs, checks that the last one is the SHA-256 of the others, and syncs the file.
+/// Writes the blobs, and checks that the last one is the SHA-256 of the others.
 fn write_and_verify(mut file: File, mut blobs: Receiver<Bytes>) -> io::Result<()> {
     let (mut hash, mut last, mut len) = (Context::new(&SHA256), Bytes::new(), 0);
     while let Some(blob) = blobs.blocking_recv() {
@@ -110,7 +110,7 @@ fn write_and_verify(mut file: File, mut blobs: Receiver<Bytes>) -> io::Result<()
     if len % SECTOR_BYTES != SHA256_OUTPUT_LEN as u64 || hash.finish().as_ref() != last {
         return Err(io::Error::other("the received data does not match its SHA-256; retry"));
     }
-    file.sync_all()
+    Ok(())
 }
 
 #[cfg(test)]

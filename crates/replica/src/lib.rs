@@ -140,7 +140,7 @@ pub use state::cluster::ancestry::{Ancestry, Kinship};
 pub use state::cluster::following::steps::Parts;
 pub use state::cluster::following::succession::implied_generation;
 pub use state::cluster::following::{
-    Fenced, Following, Phase, SKIPPED_REVISIONS, STANDBYS_MAX, Stage, Standby, Tenure,
+    Fenced, Following, Phase, SKIPPED_REVISIONS, STANDBYS_MAX, Stage, Standby, Tenure, is_failover,
     takeover_skip,
 };
 pub use state::cluster::members::{MEMBERS_MAX, Member, MemberRefusal, Members, NoPeer};

@@ -108,7 +108,8 @@ pub fn compare_settings(directory: &ClusterDirectory) -> String {
             path(&other).display()
         )
     };
-    others.filter(|it| settings(it) != settings(directory)).map(warning).collect()
+    let own = settings(directory);
+    others.filter(|it| settings(it) != own).map(warning).collect()
 }
 
 /// Adds a directory to the plan of another. Siblings may be moved together.

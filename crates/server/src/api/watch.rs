@@ -289,9 +289,8 @@ impl WatchCall {
     /// Fills the batch with responses. Returns the next step, with an account if that keeps a view.
     fn read(&mut self, batch: &mut MessageBatch) -> Result<(Next, Option<Hold>), Status> {
         let published = self.service.published.load();
-        if published.cluster.following.jumps != self.began.jumps {
-            let jump = self.service.continuity_of(&published).jump_since(&self.began);
-            return Err(jump.unwrap_or_else(status::copying));
+        if let Some(jump) = self.service.continuity_of(&published).jump_since(&self.began) {
+            return Err(jump);
         }
         self.access.check_again(&self.service, &published, &self.stream)?;
         let header = self.service.header_of(&published);

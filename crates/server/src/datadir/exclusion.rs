@@ -70,7 +70,7 @@ pub fn set_aside(locked: &LockedDisk<FileDisk>, draw: u64) -> io::Result<()> {
     for name in names_with_meta_last(data_dir, is_own)? {
         fs::rename(data_dir.join(&name), aside.join(name))?;
     }
-    File::open(data_dir)?.sync_all()?;
+    whole_files::sync_directory(data_dir)?;
     clear(data_dir)
 }
 
@@ -81,7 +81,7 @@ pub fn set_aside(locked: &LockedDisk<FileDisk>, draw: u64) -> io::Result<()> {
 pub fn clear(data_dir: &Path) -> io::Result<()> {
     let markers = names_with_meta_last(data_dir, |name| name.starts_with(MARKER_PREFIX))?;
     markers.iter().try_for_each(|name| fs::remove_file(data_dir.join(name)))?;
-    File::open(data_dir)?.sync_all()
+    whole_files::sync_directory(data_dir)
 }
 
 fn message(data_dir: &Path, exclusion: Exclusion, marker: &Path, via: Option<&Url>) -> String {
@@ -127,7 +127,7 @@ fn find(data_dir: &Path) -> Option<(Exclusion, PathBuf)> {
 
 fn write(data_dir: &Path, marker: &Path, message: &str) -> io::Result<()> {
     let mut file = with_reserve(data_dir, || File::create(marker))?;
-    File::open(data_dir)?.sync_all()?;
+    whole_files::sync_directory(data_dir)?;
     file.write_all(format!("{message}\n").as_bytes())
 }
 
@@ -135,7 +135,7 @@ fn write(data_dir: &Path, marker: &Path, message: &str) -> io::Result<()> {
 fn remove_empty_log(data_dir: &Path) -> io::Result<()> {
     let names = names_with_meta_last(data_dir, is_log_or_text)?;
     names.iter().try_for_each(|name| fs::remove_file(data_dir.join(name)))?;
-    File::open(data_dir)?.sync_all()
+    whole_files::sync_directory(data_dir)
 }
 
 fn is_log_or_text(name: &str) -> bool {

@@ -101,7 +101,7 @@ impl DataDir {
                  remove all of member/"
             );
         }
-        File::open(parent)?.sync_all()
+        whole_files::sync_directory(parent)
     }
 }
 

@@ -108,7 +108,7 @@ pub(super) fn follow_flag(
     }
     let revision = force_new_cluster(locked, None, &mut drop, cluster, None)?.0;
     let recorded = text_files::with_reserve(data_dir, || fs::write(data_dir.join(FORCED), ""));
-    recorded.and_then(|()| fs::File::open(data_dir)?.sync_all()).map_err(at)?;
+    recorded.and_then(|()| whole_files::sync_directory(data_dir)).map_err(at)?;
     warn!(revision, "forced a new cluster with this member as its only member");
     Ok(())
 }

@@ -241,14 +241,20 @@ fn relay_serves_serializable_reads_from_its_copy_once_the_source_is_lost() {
     });
 }
 
+/// Returns a killed primary, the killed standby that it lists, and the URL of that standby.
+async fn killed_pair() -> (Site, Site, String) {
+    let (mut primary, mut standby) = pair(1, 1).await;
+    let url = format!("https://{}", standby.cluster.endpoints()[0]);
+    until("it is listed", async || primary.status().await["standby_urls"][0] == url).await;
+    standby.kill();
+    primary.kill();
+    (primary, standby, url)
+}
+
 #[test]
 fn primary_that_is_restored_from_its_archive_still_lists_its_standby() {
     block_on(async {
-        let (mut primary, mut standby) = pair(1, 1).await;
-        let url = format!("https://{}", standby.cluster.endpoints()[0]);
-        until("it is listed", async || primary.status().await["standby_urls"][0] == url).await;
-        standby.kill();
-        primary.kill();
+        let (mut primary, _standby, _) = killed_pair().await;
         let folder = tempfile::tempdir().unwrap();
         let archive = Archive::in_directory(folder.path());
         primary.cluster.members[0].set_flag("backup-url", &archive.url);
@@ -267,11 +273,7 @@ fn primary_that_is_restored_from_its_archive_still_lists_its_standby() {
 #[test]
 fn primary_lists_its_standby_after_a_restart_until_an_operator_forgets_it() {
     block_on(async {
-        let (mut primary, mut standby) = pair(1, 1).await;
-        let url = format!("https://{}", standby.cluster.endpoints()[0]);
-        until("it is listed", async || primary.status().await["standby_urls"][0] == url).await;
-        standby.kill();
-        primary.kill();
+        let (mut primary, _standby, url) = killed_pair().await;
         primary.start();
         assert!(primary.succeeds("status").await.contains("has not reported for"));
         assert_prints(

@@ -13,6 +13,7 @@ mod tests;
 
 use crate::state::auth::Auth;
 use crate::state::feature_level::FeatureLevel;
+use store::Revision;
 use wire::checkpoint::{KnownStandby, PartialCopy, RequestSizes, Rival, SourcePosition, Successor};
 
 /// The revisions that a restore skips by default: more than a cluster can have made meanwhile.
@@ -21,6 +22,12 @@ pub const SKIPPED_REVISIONS: i64 = 1_000_000_000;
 const FENCES_MAX: usize = 256;
 /// Maximum number of standbys that a primary lists.
 pub const STANDBYS_MAX: usize = 32;
+
+/// Returns whether a failover lies between two adjacent states. Before it, the other cluster may have
+/// had writes that this one never stamped.
+pub fn is_failover(before: Revision, after: Revision) -> bool {
+    after.0.saturating_sub(before.0) >= SKIPPED_REVISIONS
+}
 
 /// Returns the revisions that a promotion without the source skips.
 ///

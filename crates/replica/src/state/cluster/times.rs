@@ -1,6 +1,6 @@
 //! The map from time to revision, which the leader extends by an entry for each second with writes.
 
-use super::following::SKIPPED_REVISIONS;
+use super::following::is_failover;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use store::Revision;
@@ -77,9 +77,7 @@ impl Times {
                 self.undated.iter().map(|it| Revision(*it)).rfind(|it| {
                     only.revision < *it && next.is_none_or(|next| *it <= next.revision)
                 });
-            // Before a failover's jump, the other cluster has had writes that this one never stamped.
-            let jump = next.map(|it| it.revision);
-            let jump = jump.filter(|it| it.0.saturating_sub(only.revision.0) >= SKIPPED_REVISIONS);
+            let jump = next.map(|it| it.revision).filter(|it| is_failover(only.revision, *it));
             found.extend(
                 undated.or(jump).map(|revision| TimeSample {
                     second: next.map_or(now, |it| it.second),
@@ -199,7 +197,7 @@ mod tests {
     #[test]
     fn sample_does_not_last_until_a_failover() {
         let (mut times, epoch) = (Times::default(), 1_700_000_000);
-        let all = [sample(epoch, 2), sample(epoch + 20, 2 + SKIPPED_REVISIONS)];
+        let all = [sample(epoch, 2), sample(epoch + 20, 2 + crate::SKIPPED_REVISIONS)];
         all.into_iter().for_each(|it| times.record(it));
         assert_eq!(times.at(epoch, epoch + 30), all[..1]);
         assert_eq!(times.at(epoch + 10, epoch + 30), all);
