@@ -151,7 +151,8 @@ fn command(
     if is_default && !is_set("ETCD_LISTEN_CLIENT_URLS") {
         if is_set("ETCD_IMPORT_ETCD_DATA") {
             return Err("this image would serve etcd's data on all addresses; set ETCD_LISTEN_CLIENT_URLS, \
-                 to http://localhost:2379 as in etcd, or to http://0.0.0.0:2379 as in Bitnami's image"
+                 to http://localhost:2379 as in etcd, or to http://0.0.0.0:2379 as in Bitnami's image, and \
+                 ETCD_ADVERTISE_CLIENT_URLS to the URL that clients use"
                 .to_owned());
         }
         let is_tls =

@@ -44,7 +44,9 @@ fn check(variables: &BTreeMap<String, String>, file: Option<String>) -> Result<(
         && !has("ETCD_ROOT_PASSWORD")
         && !has("ETCD_ROOT_PASSWORD_FILE")
     {
-        "ALLOW_NONE_AUTHENTICATION asks for a password; set ETCD_ROOT_PASSWORD too".to_owned()
+        "ALLOW_NONE_AUTHENTICATION asks for a password, but ETCD_ROOT_PASSWORD is missing or empty; \
+         set it, or correct its Secret"
+            .to_owned()
     } else {
         return Ok(());
     })

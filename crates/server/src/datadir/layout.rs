@@ -129,7 +129,7 @@ fn two_members(root: &Path) -> io::Error {
         "it holds two sets of data, one at its top and one in member/; nothing was changed. To \
          keep the one at the top, run `cd {root} && mv member \"$(mktemp -d -p .)\"`. To keep \
          member/, as after a restore, run `cd {root} && mv $(ls | grep -E \
-         '^(META|MEMBERS|ADVERTISED|FORCED|LOCK|raft-kv[.]reserve)|\
+         '^(META|MEMBERS|ADVERTISED|ARCHIVE|FORCED|LOCK|raft-kv[.]reserve)|\
          [0-9a-f]{{16}}[.](wal|checkpoint|data)') \"$(mktemp -d -p .)\"`"
     ))
 }

@@ -195,6 +195,7 @@ fn restart_without_the_mount_fails_the_backup_until_it_returns() {
         cluster.members[0].start();
         cluster.wait_until_serving().await;
         until("the backup fails", async || status(&cluster, "").await["state"] == "failing").await;
+        assert_prints(&client(&cluster, "backup status").await, false, &["mount its volume"]);
         assert!(!path.exists());
         fs::rename(&away, &path).unwrap();
         until_archived(&cluster, put(&cluster, "key value").await, "").await;

@@ -144,10 +144,17 @@ impl archive::Member for Member {
 }
 
 /// Creates an archive's directory, unless the member with this `data` has had it before. Creates no
-/// parent. Either may be a missing mount, which opening reports.
+/// parent, which may be a missing mount too. Opening reports that.
 fn create_directory(directory: &Path, data: &Path) -> io::Result<()> {
     if has_opened_archive(data, directory) {
-        return Ok(());
+        return match directory.try_exists() {
+            Ok(false) => Err(io::Error::other(format!(
+                "the archive's directory {} is missing; mount its volume. To begin a new archive, create \
+                 the directory for the member's user, or give --backup-url another name",
+                directory.display()
+            ))),
+            _ => Ok(()),
+        };
     }
     match whole_files::create_directory(directory, 0o700) {
         Ok(()) => {

@@ -179,7 +179,11 @@ fn stops_while_gone<D: Disk>(writer: &DiskWriter<D>, queue: &Receiver<Write>) ->
     // An error of the system is a failure of the disk.
     let is_gone = || writer.check_place().is_err_and(|error| error.raw_os_error().is_none());
     if is_gone() {
-        check_place(writer, true);
+        tracing::error!(
+            "the data directory is gone, and a write to it has failed; restart the member, which \
+             exits once the directory is back. If it has the only copy of the data, run `raft-kv \
+             snapshot save` first"
+        );
     }
     while is_gone() {
         if let Ok(Write::Stop) | Err(RecvTimeoutError::Disconnected) =
