@@ -136,4 +136,16 @@ mod tests {
         retention.charge(2, 100);
         assert!(retention.affords(&hold, 50));
     }
+
+    #[test]
+    fn reader_with_half_of_the_largest_charge_must_end_too() {
+        let (retention, piece) = (super::Retention::default(), super::Retained::default());
+        let holds = <[Hold; 3]>::default();
+        holds.iter().for_each(|hold| retention.register(hold, 10));
+        retention.count(&piece, 100);
+        [(1, 50), (2, 1), (3, 49)].into_iter().for_each(|(at, bytes)| retention.charge(at, bytes));
+        holds[1].release_before(2);
+        holds[2].release_before(3);
+        assert_eq!(holds.each_ref().map(|hold| retention.affords(hold, 99)), [false, false, true]);
+    }
 }

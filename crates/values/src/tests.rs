@@ -1,3 +1,5 @@
+mod losses;
+
 use crate::*;
 use bytes::Bytes;
 use std::io;
@@ -12,6 +14,7 @@ const COST: u64 = LEN as u64 + 96;
 struct File {
     bytes: Mutex<Vec<u8>>,
     reads: AtomicUsize,
+    scans: AtomicUsize,
 }
 
 impl ValueFile for File {
@@ -27,6 +30,11 @@ impl ValueFile for File {
         } else {
             bytes.read(buffer, offset)
         }
+    }
+
+    fn scan(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.scans.fetch_add(1, Relaxed);
+        self.read(buffer, offset)
     }
 }
 
@@ -61,14 +69,13 @@ fn evicted(cache: &Arc<Cache>) -> (Arc<BlockValues>, Arc<File>) {
     (block, file)
 }
 
+fn reference(block: &Arc<BlockValues>, index: usize) -> ValueRef {
+    let (block, stub) = (Arc::clone(block), Stub::of(&value(index)));
+    ValueRef { block, address: index as u64, stub, key: Bytes::new() }
+}
+
 fn get(block: &Arc<BlockValues>, indexes: &[usize], why: Purpose) -> Vec<Result<Bytes, ReadError>> {
-    let of = |index: &usize| ValueRef {
-        block: Arc::clone(block),
-        address: *index as u64,
-        stub: Stub::of(&value(*index)),
-        key: Bytes::new(),
-    };
-    let values: Vec<ValueRef> = indexes.iter().map(of).collect();
+    let values: Vec<ValueRef> = indexes.iter().map(|index| reference(block, *index)).collect();
     let found = read(&values.iter().collect::<Vec<_>>(), why);
     found.into_iter().map(|it| it.map_err(|it| it.error)).collect()
 }
@@ -160,6 +167,14 @@ fn spill_keeps_a_store_without_checkpoints_within_its_capacity() {
     cache.spill().unwrap();
     assert_eq!((cache.usage().unwritten, cache.usage().cached), (4 * COST, 0));
     assert!(blocks.iter().all(|block| get(block, &[2], Purpose::Rewrite) == [Ok(value(2))]));
+
+    // The gap of a missing value would move the others.
+    let missing = ValueRef::missing(&cache, 0, Stub::of(&value(0)), Bytes::new());
+    let values = vec![Value::Unread(missing.into()), value(1).into()];
+    let incomplete = BlockValues::unwritten(&cache, 0b11, values, 0);
+    cache.resize(0);
+    cache.spill().unwrap();
+    assert_eq!((incomplete.file_name(), blocks[8].file_name()), (None, Some("memory")));
 }
 
 #[test]
@@ -181,4 +196,85 @@ fn old_history_is_evicted_although_memory_is_free() {
     write(&new, &[2, 3]);
     drop((old, new));
     assert_eq!(cache.free_bytes(false), cache::HISTORY_BYTES_MAX);
+}
+
+#[test]
+fn distant_values_are_read_apart_and_only_scans_read_ahead() {
+    let (block, file) = evicted(&Arc::default());
+    get(&block, &[0, 3], Purpose::Scan);
+    get(&block, &[1], Purpose::Get);
+    assert_eq!((file.reads.load(Relaxed), file.scans.load(Relaxed)), (3, 2));
+    assert_eq!([0b10101, !0b1111].map(|records| block.bytes_of(records)), [2 * LEN as u64, 0]);
+}
+
+#[test]
+fn scan_caches_a_value_only_if_twice_its_length_is_free() {
+    for (capacity, superseded, cached) in
+        [(2 * LEN - 1, 0, &[][..]), (2 * LEN, 0, &[0]), (100 * LEN, 3, &[0, 1, 3])]
+    {
+        let cache = Arc::<Cache>::default();
+        let (block, _file) = evicted(&cache);
+        cache.bound_history(true);
+        cache.resize(capacity as u64);
+        (0..superseded).for_each(|index| block.supersede(index));
+        get(&block, &[0, 1, 2, 3], Purpose::Scan);
+        assert_eq!(in_memory(&block), cached, "{capacity}");
+    }
+}
+
+#[test]
+fn value_of_an_old_view_is_neither_cached_nor_reported() {
+    let cache = Arc::<Cache>::default();
+    let (block, file) = evicted(&cache);
+    write(&block, &[3]);
+    cache.resize(u64::MAX);
+    file.bytes.lock().unwrap()[LEN] ^= 1;
+    assert_eq!(get(&block, &[0, 1], Purpose::Get), [Ok(value(0)), Err(ReadError::Lost)]);
+    assert_eq!((cache.usage().cached, cache.take_corruption().count()), (0, 0));
+}
+
+#[test]
+fn value_that_is_superseded_from_the_start_gives_way_to_retained_memory() {
+    let (cache, piece) = (Arc::<Cache>::default(), Retained::default());
+    let block = BlockValues::unwritten(&cache, 0b11, vec![value(0).into(), value(1).into()], 0b10);
+    write(&block, &[0, 1]);
+    cache.retention.count(&piece, 1);
+    cache.resize(2 * COST);
+    assert_eq!(in_memory(&block), [0]);
+}
+
+#[test]
+fn pruning_lets_one_trim_reach_a_block_behind_many_dropped_ones() {
+    let cache = Arc::<Cache>::default();
+    let mut blocks = Vec::from_iter((0..100).map(|_| unwritten(&cache)));
+    blocks.iter().for_each(|block| drop(write(block, &[0, 1, 2, 3])));
+    blocks.drain(..99);
+    cache.prune();
+    cache.resize(0);
+    assert_eq!(cache.usage().cached, 0);
+    cache.note_released_file();
+    assert_eq!([(); 2].map(|()| cache.take_released_file()), [true, false]);
+}
+
+#[test]
+fn nested_result_reads_its_unread_values() {
+    let (block, _file) = evicted(&Arc::default());
+    let unread = |index| Value::Unread(reference(&block, index).into());
+    assert!(unread(1) == unread(1) && unread(1) != unread(2));
+    assert!(Value::default().is_empty() && !unread(1).is_empty());
+    assert_eq!(unread(3).read(Purpose::Get), Ok(value(3)));
+    let mut result =
+        Vec::from([value(0).into(), unread(1), unread(2)].map(|it| Box::new(Some(it))));
+    assert_eq!(result.unread_bytes(), 2 * LEN);
+    result.read_values(Purpose::Get).unwrap();
+    assert!(result.into_iter().map(|it| it.unwrap().into_bytes()).eq((0..3).map(value)));
+}
+
+#[test]
+fn cached_value_does_not_keep_the_buffer_of_its_run() {
+    let cache = Arc::<Cache>::default();
+    let (block, _file) = evicted(&cache);
+    cache.resize(u64::MAX);
+    let found = get(&block, &[0, 1], Purpose::Get).remove(0).unwrap();
+    assert_ne!(block.get(0).unwrap().as_ptr(), found.as_ptr());
 }

@@ -185,6 +185,80 @@ fn each_reported_fault_has_its_kind() {
     });
 }
 
+fn add_fault(survey: &mut Survey, name: &str) {
+    let mut fault = proto::status::Fault::default();
+    (fault.member_id, fault.name, fault.cause) = (2, name.to_owned(), format!("cause of {name}"));
+    survey.faults.push(fault);
+}
+
+#[test]
+fn faults_are_named_once_and_at_their_own_member() {
+    assert_finds(&[], |it| add_fault(it, "retention_differs"));
+    let screen = assert_finds(&["disk_full"], |it| {
+        add_fault(it, "disk_full");
+        it.health.members[1].ailment = "disk_full".to_owned();
+    });
+    assert!(screen.contains("Problem: m2: cause of disk_full."), "{screen}");
+    let screen = assert_finds(&["slow_disk", "down"], |it| {
+        add_fault(it, "slow_disk");
+        it.health.members[1].ailment = "down".to_owned();
+    });
+    assert_eq!(screen.matches("Problem: m2: ").count(), 2, "{screen}");
+    let screen =
+        assert_finds(&["cut_off", "cut_off"], |it| it.health.members[0].cut_off_from = vec![2, 9]);
+    assert!(screen.contains("m1 and m2 do not") && screen.contains("m1 and 9 do not"), "{screen}");
+}
+
+#[test]
+fn only_a_current_standby_or_a_safe_primary_has_no_problem_of_following() {
+    use proto::follow::State;
+    fn set(survey: &mut Survey, state: State) -> &mut proto::follow::StatusResponse {
+        let status = follow(survey, 0).following.as_mut().unwrap();
+        status.set_state(state);
+        status
+    }
+    assert_finds(&["following"], |it| _ = set(it, State::Copying));
+    assert_finds(&["following"], |it| _ = set(it, State::Broken));
+    assert_finds(&["following"], |it| _ = set(it, State::Promoting));
+    assert_finds(&["following"], |it| set(it, State::Promoted).is_source_unwatched = true);
+    let screen =
+        assert_finds(&[], |it| set(it, State::Promoted).warnings = vec!["x".to_owned(); 2]);
+    assert_eq!(screen.matches("Note: Check your clients").count(), 1, "{screen}");
+}
+
+#[test]
+fn leaders_gap_and_a_failed_cleanup_are_notes() {
+    fn add_gap(survey: &mut Survey, n: usize) {
+        (0..3).for_each(|n| backup(survey, n, Backup::Running, 0));
+        let part = &mut survey.members[n].part;
+        part.coverage.get_or_insert_default();
+        part.overview.as_mut().unwrap().backup.as_mut().unwrap().gap_before_revision = 7;
+    }
+    assert!(!assert_finds(&[], |it| add_gap(it, 1)).contains("Note:"));
+    assert!(assert_finds(&[], |it| add_gap(it, 0)).contains("Note: Some past states"));
+    let screen = assert_finds(&[], |it| {
+        it.members[0].part.coverage.get_or_insert_default().cleanup_error = "denied".to_owned();
+    });
+    assert!(screen.contains("its cleanup fails: denied"), "{screen}");
+}
+
+#[test]
+fn survey_pairs_each_listed_member_with_its_own_part() {
+    let mut response = proto::status::GatherResponse::default();
+    let health = response.health.get_or_insert_default();
+    (health.member_id, health.leader) = (2, 3);
+    for id in [3, 2] {
+        let mut part = MemberPart::default();
+        part.id = id;
+        part.overview.get_or_insert_default().members =
+            Vec::from_iter((1..=id + 1).map(|id| Peer { id, ..Peer::default() }));
+        response.members.push(part);
+    }
+    let survey = Survey::of(&response);
+    assert!(survey.members.iter().map(|it| (it.peer.id, it.part.id)).eq([(1, 0), (2, 2), (3, 3)]));
+    assert_eq!(survey.of_leader().map(|it| it.id), Some(3));
+}
+
 #[test]
 fn dead_endpoint_is_a_problem_of_its_own_unless_a_member_advertises_it() {
     let peer = Peer { client_urls: vec!["https://m1:2379".to_owned()], ..Peer::default() };

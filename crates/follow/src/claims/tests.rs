@@ -119,3 +119,95 @@ fn only_a_promoted_primary_watches() {
     own.following.phase = Phase::Primary(Tenure::Detached { revision: 5 });
     assert_eq!(own.watched(), []);
 }
+
+fn rival(cluster: u64, url: &str) -> Rival {
+    Rival { cluster, urls: vec![url.to_owned()], common_revision: 3 }
+}
+
+#[test]
+fn promoted_cluster_watches_its_source_and_each_earlier_primary_once() {
+    let mut own = own("abc");
+    assert_eq!(own.describe_claim(OTHER), "This fences cluster b0 at b.");
+    own.following.rivals = vec![rival(OTHER, "b"), rival(0xc0, "c")];
+    assert_eq!(
+        own.watched(),
+        [Rival { common_revision: 5, ..rival(OTHER, "b") }, rival(0xc0, "c")]
+    );
+    assert!(own.describe_claim(OTHER).ends_with("at b, and any earlier primary at c."));
+    own.following.rivals.remove(0);
+    assert_eq!([OTHER, 0xc0, 0xd0].map(|it| own.knows(it)), [true, true, false]);
+    assert_eq!([0, OTHER, u64::MAX].map(|it| Expected::of(it).stored()), [0, OTHER, u64::MAX]);
+}
+
+#[test]
+fn only_a_lost_source_without_a_url_is_unwatched() {
+    for (was_source_lost, has_url) in [(false, false), (true, true), (true, false)] {
+        let mut own = own("abc");
+        own.following.phase = Phase::Primary(Tenure::Promoted { revision: 5, was_source_lost });
+        own.source_urls.truncate(has_url.into());
+        assert_eq!(own.is_source_unwatched(), was_source_lost && !has_url);
+    }
+}
+
+#[test]
+fn only_the_successor_withdraws_and_only_by_leaving() {
+    let (mut own, successor) = (own("abc"), Successor { cluster: OTHER, ..Successor::default() });
+    let fenced =
+        replica::Fenced { tenure: Tenure::Founded, fences: vec![1], successor: Some(successor) };
+    own.following.phase = Phase::Fenced(fenced);
+    let cases = [(OTHER, "abcd|e"), (OTHER, "abcd"), (0xc0, "abcd|e")];
+    assert_eq!(
+        cases.map(|(id, line)| own.has_withdrawn(id, &ancestry(line))),
+        [true, false, false]
+    );
+}
+
+#[test]
+fn rehearsals_source_is_claimed_only_at_a_named_url() {
+    let (own, status) = (own("ab|c"), status(Primary, "ab", 0));
+    assert_eq!([0, OTHER].map(|it| verdict(&own, &rival(it, "b"), &status)), ["Left", "Apart"]);
+}
+
+#[test]
+fn own_fence_settles_only_a_release_without_sessions() {
+    let mut own = own("abc");
+    own.following.attempts = 7;
+    for (fence, session, expected) in
+        [(own.fence_id(), 0, "Settled"), (own.fence_id(), 1, "Fence"), (1, 0, "Yield")]
+    {
+        let mut status = status(Fenced, "abcd", GENERATION + 1);
+        (status.fences, status.session) = (vec![fence], session);
+        assert_eq!(verdict(&own, &rival(OTHER, "b"), &status), expected, "{fence}, {session}");
+    }
+}
+
+#[test]
+fn of_equal_generations_a_restored_cluster_and_then_the_lower_id_yields() {
+    let promoted = own("abc");
+    let restored = Own { following: Following::restored(GENERATION, false), ..own("abc") };
+    for (own, state, cluster_id, is_older) in [
+        (&promoted, Promoted, OTHER, true),
+        (&promoted, Promoted, OWN, false),
+        (&promoted, Primary, OTHER, false),
+        (&restored, Promoted, 1, true),
+    ] {
+        let mut status = status(state, "abc", GENERATION);
+        status.cluster_id = cluster_id;
+        assert_eq!(own.is_older_than(&status), is_older, "{state:?}, {cluster_id}");
+    }
+}
+
+#[test]
+fn fence_and_step_down_name_the_successor_and_the_common_revision() {
+    let (own, mut status) = (own("abc"), status(Promoted, "abcd", GENERATION + 1));
+    for (cluster, is_source) in [(OTHER, true), (0xc0, false)] {
+        let rival = rival(cluster, "url");
+        let fence = own.fence(&rival, &status, false).successor.unwrap();
+        assert_eq!((fence.cluster_id, fence.generation), (OWN, GENERATION));
+        assert_eq!((fence.promoted_revision, fence.was_source_lost), (3, !is_source));
+        status.source_cluster_id = if is_source { OWN } else { OTHER };
+        let step = own.step_down(&rival, &status);
+        assert_eq!((step.fence, step.urls.is_empty()), (OTHER, is_source));
+        assert_eq!(step.successor.unwrap().common_revision, if is_source { 7 } else { 0 });
+    }
+}

@@ -200,6 +200,38 @@ mod tests {
     }
 
     #[test]
+    fn incomplete_first_copy_is_not_promoted() {
+        let empty = Candidate { kept: 0, ..candidate(standby(Stage::Following, None), 1) };
+        assert!(empty.check(&RunRequestV2::default(), true).is_err());
+    }
+
+    #[test]
+    fn status_decides_the_presence() {
+        use proto::follow::State::{Fenced, Primary};
+        use wire::checkpoint::{Ancestor, Ancestry};
+        const HALF: i64 = 5 + SKIPPED_REVISIONS / 2;
+        let successor = Successor { cluster: 2, ..Successor::default() };
+        let mut candidate = candidate(fenced(7, Some(successor)), 0);
+        candidate.own.cluster = 1;
+        candidate.own.ancestry = Some(Ancestry { id: 8, ..Ancestry::default() }).into();
+        for (state, successor, is_left, revision, expected) in [
+            (Primary, 0, false, 6, Presence::Serves(6)),
+            (Primary, 0, true, 6, Presence::Withdrawn),
+            (Fenced, 1, false, 6, Presence::Yields),
+            (Fenced, 3, false, HALF, Presence::Fenced(0)),
+            (Fenced, 3, false, HALF + 1, Presence::Fenced(HALF + 1)),
+        ] {
+            let ancestors = vec![Ancestor { id: 8, is_left, ..Ancestor::default() }];
+            let ancestry = Some(Ancestry { id: 9, ancestors, ..Ancestry::default() });
+            let mut status = StatusResponse::default();
+            (status.state, status.cluster_id) = (state.into(), 2);
+            status.successor_cluster_id = successor;
+            status.ancestry = replica::Ancestry::from(ancestry).encode();
+            assert_eq!(candidate.presence(&status, revision), expected);
+        }
+    }
+
+    #[test]
     fn source_that_responds_is_replaced_only_by_force_and_never_by_a_current_standby() {
         const RAISED: i64 = SKIPPED_REVISIONS;
         let (current, broken) =

@@ -262,6 +262,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn single_keys_and_open_ranges_overlap_only_the_keys_that_they_have() {
+        let range = |key: &'static str, end: &'static str| Permission {
+            key: key.into(),
+            range_end: end.into(),
+            ..Permission::default()
+        };
+        for (one, other, expected) in [
+            (range("b", ""), range("b", ""), true),
+            (range("b", ""), range("c", "d"), false),
+            (range("b", "\0"), range("c", "d"), true),
+            (range("d", "\0"), range("c", "d"), false),
+        ] {
+            assert_eq!([overlaps(&one, &other), overlaps(&other, &one)], [expected; 2], "{one:?}");
+        }
+    }
+
+    #[test]
     fn rights_beyond_the_request_and_shared_keys_need_force() {
         let (own, other) = (Grant::of_prefix("/shop/"), Grant::of_prefix("/cart/"));
         let inside = Grant::of_prefix("/cart/items/");

@@ -189,6 +189,7 @@ mod tests {
             ("ETCD_PRE_VOTE=true\nETCD_PRE_VOTE=false", Err("twice")),
             ("ETCD_PRE_VOTE=true # why", Err("no comment")),
             ("--pre-vote", Err("only lines")),
+            ("--pre-vote=true", Err("only lines")),
             ("memory_limit=4GiB", Err("Write ETCD_MEMORY_LIMIT")),
             ("ETCD_PEER_CLIENT_CERT_AUTH=false", Err("each member")),
             ("ETCD_FORCE_NEW_CLUSTER=true", Err("split")),
@@ -198,6 +199,25 @@ mod tests {
             ("ETCD_PEER_CRL_FILE=/etc/list", Err("revoked.crl")),
         ] {
             assert_gives(common(text), expected);
+        }
+    }
+
+    #[test]
+    fn pair_takes_no_setting_of_following_but_the_relay() {
+        let texts = ["ETCD_PRE_VOTE=true", "ETCD_FOLLOW_RELAY=true", "ETCD_FOLLOW_USER=root"];
+        assert_eq!(texts.map(|it| check_in_pair(it).is_ok()), [true, true, false]);
+    }
+
+    #[test]
+    fn common_settings_are_refused_only_if_they_make_a_start_fail() {
+        const SLOW: &str = "ETCD_HEARTBEAT_INTERVAL=500";
+        for (own, common, is_accepted) in [
+            ("ETCD_ELECTION_TIMEOUT=5000", SLOW, true),
+            ("ETCD_HEARTBEAT_INTERVAL=100", SLOW, false),
+            (SLOW, "ETCD_PRE_VOTE=true", true),
+        ] {
+            let checked = check_together(&format!("{own}\n{COMMON_HEADING}\n{common}\n"));
+            assert_eq!(checked.is_ok(), is_accepted, "{own}, {common}: {checked:?}");
         }
     }
 

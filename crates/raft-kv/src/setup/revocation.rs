@@ -288,6 +288,31 @@ mod tests {
     use crate::setup::plan::Member;
 
     #[test]
+    fn application_that_stays_needs_exactly_one_folder() {
+        let site = tempfile::tempdir().unwrap();
+        for folder in ["a/app-one", "a/app-two", "b/app-two"] {
+            std::fs::create_dir_all(site.path().join(folder)).unwrap();
+        }
+        let plan = Plan::new(vec![Member::parse("m1=a").unwrap()], None, String::new()).unwrap();
+        let pair =
+            ["a", "b"].map(|it| (plan.clone(), ClusterDirectory { dir: site.path().join(it) }));
+        for (name, is_removed, refusal) in [
+            ("one", false, None),
+            ("two", false, Some("remove all but")),
+            ("none", false, Some("put it back")),
+            ("two", true, None),
+            ("root", false, None),
+        ] {
+            let effect = Effect { owner: Owner::Client(name.into()), is_removed, serials: vec![] };
+            match (require_one_latest(&effect, &pair), refusal) {
+                (Ok(()), None) => {}
+                (Err(error), Some(part)) => assert!(error.contains(part), "{error}"),
+                (checked, _) => panic!("{name}: {checked:?}"),
+            }
+        }
+    }
+
+    #[test]
     fn only_removed_owners_lose_their_latest_certificate() {
         let issued = |text: &str| -> Issued {
             let entry = |it: &str| {

@@ -51,6 +51,15 @@ fn compressed_values_are_read_alone_and_in_runs() {
 fn compression_is_declined_unless_it_saves_space() {
     assert!(Compressor::new(Compression::default(), &[noise(1), noise(2)], 1 << 20).is_none());
     assert!(compress(&values()[..4]).is_none());
+    // Each value saves one more byte than the one before.
+    let compression = Compression { sector_bytes: 1, ..Compression::default() };
+    let saved = (0..200).filter_map(|repeated| {
+        let value = Bytes::from([&noise(0)[..200], &noise(0)[..repeated]].concat());
+        let mut compressor = Compressor::new(compression, &values()[..2], 0)?;
+        compressor.add(std::slice::from_ref(&value));
+        Some(value.len() as i64 - compressor.finish(0)?.1.concat().len() as i64)
+    });
+    assert_eq!(saved.min(), Some(1));
 }
 
 #[test]
@@ -75,6 +84,8 @@ fn headers_take_half_of_the_cache_at_most_and_go_with_their_files() {
     cache.resize(all);
     assert_eq!((cache.usage().headers, cache.free_bytes(true)), (all / 2, all / 2));
     assert!(all > 0 && read(&files[0], 0, 1).is_ok());
+    cache.resize(all / 4);
+    assert!(cache.usage().headers == all / 4 && all / 4 > LEN as u64, "the newest stays");
     drop(files);
     assert_eq!(cache.usage().headers, 0);
 }
@@ -91,7 +102,57 @@ fn unused_headers_give_way_to_values_that_are_read() {
     (0..50).for_each(|index| block.insert(index, values().swap_remove(index)));
     let cached = cache.usage().cached;
     assert!(cached > both && read(&files[0], 0, 1).is_ok());
+    cache.prune();
     cache.resize(cached + both / 2);
     assert_eq!((cache.usage().cached, cache.usage().headers), (cached, both / 2));
     assert!(cache.headers.get(files[0].ticket.load(Relaxed)).is_some());
+}
+
+#[test]
+fn corrupt_header_is_replaced_by_its_copy_in_another_sector_and_reported_once() {
+    let (cache, (place, mut bytes)) = (Arc::<Cache>::default(), compress(&values()).unwrap());
+    let starts = place.offsets.map(|offset| START + offset as usize);
+    assert_eq!((starts[0], starts[1] % 4096), (4096, 0));
+    bytes[starts[0]] ^= 1;
+    let file = open(place, &bytes, &cache);
+    for reports in [1, 0] {
+        let mut value = vec![0; LEN];
+        file.scan(&mut value, 0).unwrap();
+        assert_eq!(value, values()[0]);
+        assert_eq!(
+            cache.take_corruption().filter(|it| it.starts_with("memory: ")).count(),
+            reports
+        );
+        cache.resize(0);
+    }
+}
+
+#[test]
+fn header_that_times_out_is_not_taken_for_corrupt() {
+    struct Slow(Bytes);
+    impl ValueFile for Slow {
+        fn name(&self) -> &'static str {
+            "slow"
+        }
+
+        fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+            if offset == 4096 {
+                Err(io::ErrorKind::TimedOut.into())
+            } else {
+                self.0.read(buffer, offset)
+            }
+        }
+    }
+    let (place, bytes) = compress(&values()).unwrap();
+    let file =
+        CompressedFile::new(Arc::new(Slow(bytes.into())), START as u64, place, &Arc::default());
+    assert_eq!(read(&file, 0, 1), Err(io::ErrorKind::TimedOut));
+}
+
+#[test]
+fn samples_are_distinct_and_spread_over_the_file() {
+    let sampled = |count: u8| {
+        Compressor::samples(&Vec::from_iter(0..count), |it| Some(vec![*it].into())).concat()
+    };
+    assert_eq!((&sampled(64)[..4], sampled(2)), (&[32, 0, 48, 16][..], vec![1, 0]));
 }

@@ -119,8 +119,11 @@ fn recovery_accepts_the_empty_log_of_a_wiped_member_beside_a_restored_one() {
         wiped.start();
         until("it has a log", async || wiped.log()[earlier..].contains("waiting for a")).await;
         wiped.kill();
-        let output = raft_kv("recover").arg(restored.data_dir()).arg(wiped.data_dir()).run();
-        assert_prints(&output, true, &["Missing or corrupt voters: m2"]);
+        let recover = || raft_kv("recover").arg(restored.data_dir()).arg(wiped.data_dir()).run();
+        assert_prints(&recover(), true, &["Missing or corrupt voters: m2"]);
+        // An empty log has no name that could differ from a hidden one.
+        corrupt_manifests(&restored.data_dir());
+        assert_prints(&recover(), true, &["Missing or corrupt voters"]);
     });
 }
 

@@ -198,6 +198,14 @@ mod tests {
     }
 
     #[test]
+    fn history_has_left_only_those_before_its_last_detachment() {
+        let left =
+            ["ab", "a", "ab|c", "ab|cd|e", "x"].map(|it| history("ab|cd").has_left(&history(it)));
+        assert_eq!(left, [true, true, false, false, false]);
+        assert_eq!(["a", "ab"].map(|it| history(it).has_ancestors()), [false, true]);
+    }
+
+    #[test]
     fn history_includes_its_ancestors_up_to_each_fork() {
         let (first, mut later) = (history("a").id(), history("abc"));
         assert_eq!([2, 3].map(|revision| later.includes(first, revision)), [true, false]);

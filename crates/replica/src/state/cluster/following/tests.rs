@@ -1,3 +1,5 @@
+mod transitions;
+
 use super::steps::Parts;
 use super::*;
 use crate::state::cluster::ancestry::{Ancestry, Kinship};
