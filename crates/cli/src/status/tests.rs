@@ -237,6 +237,7 @@ fn leaders_gap_and_a_failed_cleanup_are_notes() {
     assert!(!assert_finds(&[], |it| add_gap(it, 1)).contains("Note:"));
     assert!(assert_finds(&[], |it| add_gap(it, 0)).contains("Note: Some past states"));
     let screen = assert_finds(&[], |it| {
+        backup(it, 0, Backup::Running, 0);
         it.members[0].part.coverage.get_or_insert_default().cleanup_error = "denied".to_owned();
     });
     assert!(screen.contains("its cleanup fails: denied"), "{screen}");
