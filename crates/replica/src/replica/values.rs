@@ -22,6 +22,8 @@ const UNWRITTEN_PART_MIN: u64 = 4;
 
 /// Longest election timeouts, each twice the configured one, after which a leader transfers its leadership.
 const TRANSFER_ELECTIONS: u64 = 1;
+/// That wait doubles at most this often.
+const TRANSFER_DOUBLINGS_MAX: u32 = 4;
 
 /// Longest election timeouts between two checkpoints for a peer that cannot apply an entry.
 const RESCUE_ELECTIONS: u64 = 2;
@@ -34,6 +36,9 @@ const REJECTION_ELECTIONS: u64 = 2;
 pub(super) struct ValueWait {
     /// The last entry that was applied, and the time at which this leader gives way if it stays so.
     stalled: Option<(Index, u64)>,
+    /// The times that it has given way since another member has last led. Each doubles the wait, because
+    /// on slow disks a transfer may lose its election, and take longer than the stall.
+    failed_transfers: u32,
     /// The entry whose values could not be read, and the time of the next attempt.
     failed: Option<(Index, u64)>,
     /// The time from which an append may be rejected again while there is no memory for entries.
@@ -149,8 +154,12 @@ impl Replica {
 
     /// Transfers leadership to a member that has applied more, because the clients of all would wait.
     fn give_way_if_stalled(&mut self) {
+        if self.context.node.status().leader.is_some_and(|id| id != self.context.id) {
+            self.value_wait.failed_transfers = 0;
+        }
+        let wait = TRANSFER_ELECTIONS << self.value_wait.failed_transfers;
         let (applied, due) =
-            (self.context.state.applied().index, self.context.after_elections(TRANSFER_ELECTIONS));
+            (self.context.state.applied().index, self.context.after_elections(wait));
         let stalled = self.value_wait.stalled.filter(|(since, _)| *since == applied);
         self.value_wait.stalled = self.is_apply_paused().then(|| stalled.unwrap_or((applied, due)));
         if self.value_wait.stalled.is_some_and(|(_, at)| at <= self.context.now)
@@ -160,6 +169,8 @@ impl Replica {
                 })
         {
             self.value_wait.stalled = None;
+            self.value_wait.failed_transfers =
+                TRANSFER_DOUBLINGS_MAX.min(self.value_wait.failed_transfers + 1);
             let _ = self.context.node.transfer(Some(to));
         }
     }
