@@ -3,7 +3,7 @@
 use crate::bucket::Bucket;
 use crate::member::*;
 use archive::*;
-use raft::{Index, NodeId};
+use raft::{Index, NodeId, Position, Term};
 use replica::{Input, ReadState, Support};
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::{Pin, pin};
@@ -21,6 +21,10 @@ pub struct Cluster {
     pub states: BTreeMap<Index, (Revision, Fingerprint)>,
     /// The last entry that was applied when each second began, by a right clock.
     pub seconds: BTreeMap<u64, Index>,
+    /// The leader's last entry when each second began.
+    proposed: BTreeMap<u64, Position>,
+    /// The term in which each of `states` was reached.
+    terms: BTreeMap<Index, Term>,
     /// The right seconds in which a clock was wrong.
     pub skewed: BTreeSet<u64>,
     /// The histories that a status has named.
@@ -65,9 +69,18 @@ impl Cluster {
             .zip(disks)
             .map(|(id, disk)| Node::of_cluster(id, size as u64, disk, bucket.clone()));
         let machines = nodes.map(|node| Machine::new(node, schedule)).collect();
-        let (states, seconds, skewed, histories) = Default::default();
-        let mut cluster =
-            Cluster { machines, bucket, schedule, states, seconds, skewed, histories };
+        let (states, seconds, proposed, terms, skewed, histories) = Default::default();
+        let mut cluster = Cluster {
+            machines,
+            bucket,
+            schedule,
+            states,
+            seconds,
+            proposed,
+            terms,
+            skewed,
+            histories,
+        };
         (0..size).for_each(|nth| cluster.connect(nth));
         cluster
     }
@@ -89,6 +102,8 @@ impl Cluster {
             .await;
             let now = true_time().as_secs();
             self.seconds.entry(now).or_insert(*self.states.last_key_value().unwrap().0);
+            let last = self.leader().map(|nth| self.machines[nth].node.raft().last);
+            self.proposed.entry(now).or_insert(last.unwrap_or(Position::ORIGIN));
             for machine in self.machines.iter_mut().filter(|it| !it.is_paused) {
                 machine.tick();
                 self.skewed.extend((machine.node.skew.get() != 0).then_some(now));
@@ -104,6 +119,15 @@ impl Cluster {
                 self.deliver();
             }
         }
+    }
+
+    /// Returns the states that are right for the beginning of a second: without and with a write that
+    /// was in flight then. Its leader cannot know whether a follower had acknowledged it.
+    pub fn states_at(&self, second: u64) -> Vec<&(Revision, Fingerprint)> {
+        let (applied, last) = (self.seconds[&second], self.proposed[&second]);
+        let committed = self.terms.range(last.index..).next();
+        let committed = committed.filter(|(_, term)| last.index > applied && **term == last.term);
+        [applied].iter().chain(committed.map(|it| it.0)).map(|it| &self.states[it]).collect()
     }
 
     pub fn leader(&self) -> Option<usize> {
@@ -159,6 +183,7 @@ impl Cluster {
             for (from, Machine { node, is_isolated, .. }) in self.machines.iter().enumerate() {
                 if Some(&node.raft().applied) > self.states.keys().next_back() {
                     let ReadState { status, view, cluster, .. } = node.state();
+                    self.terms.insert(status.applied, status.term);
                     self.states.insert(
                         status.applied,
                         (view.revision(), fingerprint(&view, &cluster.auth)),

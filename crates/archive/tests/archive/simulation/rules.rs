@@ -71,7 +71,8 @@ impl Rules {
             }
             let Ok(loaded) = load(history, Point::Time(second)).await else { continue };
             if !loaded.is_open {
-                assert_eq!(state(&loaded), cluster.states[index], "at {second}, entry {index}");
+                let (found, right) = (state(&loaded), cluster.states_at(second));
+                assert!(right.contains(&&found), "at {second}: {found:?} instead of {right:?}");
             }
         }
     }
@@ -109,9 +110,13 @@ fn check_recorded_times(cluster: &Cluster) {
     let Some(leader) = cluster.leader().filter(|_| cluster.skewed.is_empty()) else { return };
     let (state, now) = (cluster.machines[leader].node.state(), true_time().as_secs());
     let last = state.cluster.times.iter().next_back().unwrap_or_default();
-    for (second, index) in cluster.seconds.range(..=last.second) {
+    for (second, _) in cluster.seconds.range(..=last.second) {
         if let [only] = state.cluster.times.at(*second, now)[..] {
-            assert_eq!(only.revision, cluster.states[index].0, "at {second}");
+            let right = cluster.states_at(*second);
+            assert!(
+                right.iter().any(|it| it.0 == only.revision),
+                "at {second}: {only:?}, {right:?}"
+            );
         }
     }
 }
