@@ -73,8 +73,11 @@ pub fn write_advertised(path: &Path, urls: &[Url]) -> io::Result<()> {
     if read_advertised(path).is_some_and(|recorded| recorded == urls) {
         return Ok(());
     }
-    let text = format!("{ADVERTISED_TITLE}{}\n", to_list(urls));
-    with_reserve(path, || write_synced(&path.join(ADVERTISED), &text))?;
+    write_in_place(path, ADVERTISED, &format!("{ADVERTISED_TITLE}{}\n", to_list(urls)))
+}
+
+fn write_in_place(path: &Path, name: &str, text: &str) -> io::Result<()> {
+    with_reserve(path, || write_synced(&path.join(name), text))?;
     whole_files::sync_directory(path)
 }
 
@@ -88,8 +91,7 @@ pub fn has_opened_archive(path: &Path, archive: &Path) -> bool {
 /// # Errors
 /// The system's error.
 pub fn note_opened_archive(path: &Path, archive: &Path) -> io::Result<()> {
-    write_synced(&path.join(ARCHIVE), &archive_text(archive))?;
-    whole_files::sync_directory(path)
+    write_in_place(path, ARCHIVE, &archive_text(archive))
 }
 
 fn archive_text(archive: &Path) -> String {

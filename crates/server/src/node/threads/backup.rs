@@ -10,7 +10,6 @@ use archive::{Archive, UploadStatus};
 use futures_util::future::LocalBoxFuture;
 use raft::Index;
 use replica::{BackupSource, Input, NodeEvent, ReadState};
-use std::cell::Cell;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -36,9 +35,6 @@ struct Member {
     config: BackupConfig,
     files: BackupSource<FileDisk>,
     inbox: NodeInbox,
-    /// Whether a missing directory may be created. Once the archive has been opened, even before a
-    /// restart, that would hide a lost mount.
-    may_create: Cell<bool>,
 }
 
 impl BackupThread {
@@ -54,7 +50,7 @@ impl BackupThread {
     ) -> io::Result<Option<BackupThread>> {
         let Some(config) = service.config.backup.clone() else { return Ok(None) };
         let (service, inbox) = (Arc::clone(service), inbox.clone());
-        let member = Member { service, config, files, inbox, may_create: Cell::new(true) };
+        let member = Member { service, config, files, inbox };
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .max_blocking_threads(BLOCKING_THREADS_MAX)
@@ -93,10 +89,10 @@ impl archive::Member for Member {
                     "a trial restore uploads nothing; remove --backup-url",
                 ));
             }
-            let (location, creates) = (self.config.location.clone(), self.may_create.get());
+            let location = self.config.location.clone();
             let data = self.service.setup.dir.files.clone();
             let opened = spawn_blocking(move || {
-                if let Some(directory) = location.directory().filter(|_| creates) {
+                if let Some(directory) = location.directory() {
                     create_directory(directory, &data)?;
                 }
                 Archive::open(&location)
@@ -104,7 +100,6 @@ impl archive::Member for Member {
             let hangs =
                 |_| io::Error::other("the archive's directory does not respond; check its mount");
             let archive = timeout(BACKUP_OPEN_TIMEOUT, opened).await.map_err(hangs)???;
-            self.may_create.set(false);
             Ok(archive.with_keys(self.service.setup.keys.backup.clone()))
         })
     }
@@ -143,8 +138,8 @@ impl archive::Member for Member {
     }
 }
 
-/// Creates an archive's directory, unless the member with this `data` has had it before. Creates no
-/// parent, which may be a missing mount too. Opening reports that.
+/// Creates an archive's directory, unless the member with this `data` has had it before, because that
+/// would hide a lost mount. Creates no parent, which may be a missing mount too. Opening reports that.
 fn create_directory(directory: &Path, data: &Path) -> io::Result<()> {
     if has_opened_archive(data, directory) {
         return match directory.try_exists() {
@@ -158,7 +153,7 @@ fn create_directory(directory: &Path, data: &Path) -> io::Result<()> {
     }
     match whole_files::create_directory(directory, 0o700) {
         Ok(()) => {
-            // A full data disk must not stop the backup. The next start retries.
+            // A full data disk must not stop the backup. The next opening retries.
             let _ = note_opened_archive(data, directory);
             Ok(())
         }
