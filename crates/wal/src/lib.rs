@@ -168,7 +168,7 @@ pub struct Options {
     /// is rare, small enough that released segments soon give their room back. Segments are
     /// shorter while less than eight times this is free.
     pub segment_bytes: u64,
-    /// Bytes that [`Wal::measure_space`] holds back for a full disk; none by default.
+    /// Bytes that [`Wal::measure_space`] holds back at least for a full disk; none by default.
     pub reserve_bytes: u64,
     /// Kinds of entries that [`Recovered::whole_entries`] has whole; none by default. Meant for the few
     /// that the caller must know before it does anything else: they are kept in memory.

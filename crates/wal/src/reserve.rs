@@ -26,15 +26,28 @@ pub struct DrawingFile<D: Disk> {
     pub reserve_of: Option<D>,
 }
 
-/// Creates the reserve, or enlarges it towards `bytes_max` by up to half of the free space. Returns
-/// its length.
+/// Creates the reserve, or enlarges it towards `bytes` by up to half of the free space. Returns its
+/// length.
+///
+/// It takes a further `extra_bytes` only if its whole length stays free beside it. It keeps them on a
+/// disk that fills, and releases only what exceeds the sum.
 ///
 /// # Errors
 /// The disk's, unless it is full.
-pub(crate) fn restore<D: Disk>(disk: &D, bytes_max: u64) -> io::Result<u64> {
-    let len = reserve_len(disk);
-    let wanted = whole_blocks(bytes_max.min(len + disk.free_bytes() / 2));
-    if wanted <= len || wanted < whole_blocks(bytes_max.min(len + bytes_max / STEPS)) {
+pub(crate) fn restore<D: Disk>(disk: &D, bytes: u64, extra_bytes: u64) -> io::Result<u64> {
+    let (len, free_bytes) = (reserve_len(disk), disk.free_bytes());
+    let whole = whole_blocks(bytes + extra_bytes);
+    let wanted = if len >= whole || free_bytes >= 2 * whole - len {
+        whole
+    } else {
+        let wanted = whole_blocks(bytes.min(len + free_bytes / 2));
+        if wanted <= len || wanted < whole_blocks(bytes.min(len + bytes / STEPS)) {
+            len
+        } else {
+            wanted
+        }
+    };
+    if wanted == len {
         return Ok(len);
     }
     let file = if len == 0 { disk.create(NAME) } else { disk.open(NAME) };

@@ -368,6 +368,9 @@ impl Checkpoints {
     ) -> Option<RestoredState> {
         self.unwritten.on_event(context, &event);
         self.note_failure(&event);
+        if let CheckpointEvent::Written(written, _) = &event {
+            outbox.release(Release { saved: written.at.index, ..Release::default() });
+        }
         match event {
             CheckpointEvent::Written(Written { at, repairs: true, .. }, _) => {
                 self.on_repaired(context, at.index, outbox);

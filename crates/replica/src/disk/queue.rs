@@ -176,7 +176,7 @@ impl<D: Disk> DiskWriter<D> {
         let queued = self.releases.iter().map(|(_, release)| release).chain(&self.batch_release);
         let up_to = queued.map(|release| release.up_to).max().unwrap_or_default();
         let up_to = first.map_or(up_to, |first| up_to.min(first.prev()));
-        self.storage.release(Release { up_to, ends_segment: false, frees_spares: true })
+        self.storage.release(Release { up_to, frees_spares: true, ..Release::default() })
     }
 
     /// The log that is written to.

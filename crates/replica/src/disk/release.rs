@@ -7,6 +7,8 @@ use raft::Index;
 pub struct Release {
     /// The entries up to this one, which a durable checkpoint holds.
     pub up_to: Index,
+    /// The last entry of a new durable checkpoint, for which the reserve need not have room any more.
+    pub saved: Index,
     /// Ends the segment that is written first, so that a later release can give it up.
     pub ends_segment: bool,
     /// Afterwards removes the files that are kept for the next segments.
@@ -19,6 +21,7 @@ impl Release {
         let ends_segment = self.ends_segment || other.ends_segment;
         Release {
             up_to: self.up_to.max(other.up_to),
+            saved: self.saved.max(other.saved),
             ends_segment,
             frees_spares: self.frees_spares || other.frees_spares,
         }

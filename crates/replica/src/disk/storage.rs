@@ -22,6 +22,8 @@ const DATA_FILES_PER_SEGMENT: u64 = 8;
 /// A member's log. One thread owns it.
 pub struct Storage<D: Disk> {
     wal: Wal<D>,
+    /// The last entry of the newest checkpoint.
+    saved: Index,
 }
 
 impl<D: Disk> Storage<D> {
@@ -73,11 +75,13 @@ impl<D: Disk> Storage<D> {
         hard_state: Option<wal::HardState>,
     ) -> io::Result<()> {
         self.wal.append(&Batch { hard_state, ..Batch::default() })?;
+        self.saved = Index(base.index);
         self.wal.restart_after(base)
     }
 
     /// Gives up entries, as far as they fill segments.
     pub(crate) fn release(&mut self, release: Release) -> io::Result<()> {
+        self.saved = self.saved.max(release.saved).max(release.up_to);
         if release.ends_segment {
             self.wal.end_segment()?;
         }
@@ -89,7 +93,7 @@ impl<D: Disk> Storage<D> {
     }
 
     pub(crate) fn measure_space(&mut self) -> io::Result<wal::Space> {
-        self.wal.measure_space()
+        self.wal.measure_space(self.saved.next().0)
     }
 
     pub(crate) fn disk(&self) -> D {

@@ -476,7 +476,8 @@ fn disk_stays_full_while_a_checkpoint_that_cannot_fit_is_retried() {
     let (mut cluster, leader) = cluster_with(1, RESERVE, 4 << 20);
     put_many(&mut cluster, leader, 200, "v");
     let disk = disk(&cluster, leader);
-    disk.set_capacity(Some(disk.len() + 300_000));
+    assert!(wal::release_reserve(&disk), "it would have room for the checkpoint");
+    disk.set_capacity(Some(disk.len() + (128 << 10) + 300_000));
     cluster.tick(50);
     assert_eq!(causes(&cluster, leader), [AlarmCause::Disk]);
     cluster.hung = Some(Vec::new());
@@ -494,6 +495,37 @@ fn deletes_free_the_disk_although_another_program_has_long_taken_all_free_space(
 #[test]
 fn deletes_free_a_full_disk_that_refuses_files_long_before_its_free_space_ends() {
     assert_deletes_free_a_full_disk(470 << 10);
+}
+
+#[test]
+fn deletes_free_a_disk_that_filled_at_once_while_only_the_log_had_many_values() {
+    for is_restarted in [false, true] {
+        let (mut cluster, leader) = cluster_with(1, RESERVE, 4 << 20);
+        put_many(&mut cluster, leader, 400, "v");
+        let request = cluster.request();
+        cluster.round(leader, vec![Input::Defragment { request }]);
+        cluster.tick(5);
+        assert_eq!(cluster.reply(request), Some(&Reply::Defragmented));
+        let disk = disk(&cluster, leader);
+        assert_eq!(bytes_of(&disk, ".reserve"), 128 << 10);
+        for number in 0..100 {
+            let fresh = put(&format!("new {number}"), &"w".repeat(3000));
+            assert!(is_applied(&write(&mut cluster, leader, fresh)));
+            cluster.tick(1);
+        }
+        disk.set_capacity(Some(disk.len()));
+        if is_restarted {
+            cluster.restart_all();
+        }
+        cluster.tick(50);
+        disk.set_capacity(Some(disk.len()));
+        cluster.tick(50);
+        assert_eq!(causes(&cluster, leader), [AlarmCause::Disk]);
+        free_before(&mut cluster, leader, "kez");
+        cluster.tick(50);
+        assert!(is_applied(&write(&mut cluster, leader, put("small", ""))));
+        assert_eq!(bytes_of(&disk, ".reserve"), 128 << 10);
+    }
 }
 
 fn assert_deletes_free_a_full_disk(headroom: u64) {

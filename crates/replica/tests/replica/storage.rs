@@ -247,12 +247,12 @@ fn one_read_waits_for_each_purpose() {
 fn a_segment_ends_before_what_is_asked_for_later() {
     let (mut writer, _) = disk();
     writer.push(persist(1));
-    writer.release(Release { up_to: Index(0), ends_segment: true, frees_spares: false });
+    writer.release(Release { ends_segment: true, ..Release::default() });
     writer.push(persist(2));
     // This one may wait for a later one.
-    writer.release(Release { up_to: Index(1), ends_segment: false, frees_spares: false });
+    writer.release(Release { up_to: Index(1), ..Release::default() });
     writer.push(persist(3));
-    writer.release(Release { up_to: Index(1), ends_segment: false, frees_spares: false });
+    writer.release(Release { up_to: Index(1), ..Release::default() });
     for expected in [1, 2] {
         assert!(writer.begin());
         assert_eq!(writer.batch_len(), expected);

@@ -19,6 +19,9 @@ const PART_OF_FREE: u64 = 8;
 /// The shortest segment on a disk that fills is a full one divided by this.
 const SHORTEST_PART: u64 = 256;
 
+/// The reserve grows with the log by at most this multiple of its own length.
+const EXTRA_RESERVES_MAX: u64 = 16;
+
 /// The disk space that a log has or can get, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
@@ -58,14 +61,22 @@ impl<D: Disk> Wal<D> {
     /// Restores the [reserve](Options::reserve_bytes) as far as there is space, and returns the
     /// space that the log has.
     ///
+    /// The reserve also has room for a copy of the entries from `unsaved` on. No checkpoint has them
+    /// yet, and only a new one can free the files of the old one.
+    ///
     /// # Errors
     /// The disk's, unless it is full.
-    pub fn measure_space(&mut self) -> io::Result<Space> {
+    pub fn measure_space(&mut self, unsaved: u64) -> io::Result<Space> {
         self.reader.with(EntryIndex::check)?;
-        let reserve = reserve::restore(&self.disk, self.options.reserve_bytes)?;
+        let (bytes, log_bytes) = (self.options.reserve_bytes, self.bytes_from(unsaved));
+        // A quarter more, because a checkpoint leaves a part of the space to others. The steps
+        // spare the file system a change at each measurement.
+        let steps = (log_bytes + log_bytes / 4).checked_div(bytes / 2).unwrap_or(0);
+        let extra_bytes = (steps * (bytes / 2)).min(bytes * EXTRA_RESERVES_MAX);
+        let reserve = reserve::restore(&self.disk, bytes, extra_bytes)?;
         let free_bytes = self.disk.free_bytes();
         // Space that the reserve has released is not for ordinary use.
-        let owed = self.options.reserve_bytes.saturating_sub(reserve).min(free_bytes);
+        let owed = bytes.saturating_sub(reserve).min(free_bytes);
         Ok(Space {
             free_bytes: free_bytes - owed,
             spare_bytes: self.spares.bytes(),

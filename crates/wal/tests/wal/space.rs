@@ -47,21 +47,43 @@ fn append_that_lacks_space_can_be_retried_and_loses_nothing() {
 #[test]
 fn reserve_is_used_last_and_restored_when_there_is_space() {
     let (disk, mut wal) = create(128);
-    assert_eq!(wal.measure_space().unwrap().reserved_bytes, (128 + 64) * BLOCK);
+    assert_eq!(wal.measure_space(u64::MAX).unwrap().reserved_bytes, (128 + 64) * BLOCK);
     disk.set_capacity(Some(disk.len()));
     let next = fill(&mut wal, 1);
     assert!(next > 64 + 90);
     // The reserve's last step is short, and is left to a retry.
     fill(&mut wal, next);
-    assert!(wal.measure_space().unwrap().reserved_bytes < 2 * BLOCK);
+    assert!(wal.measure_space(u64::MAX).unwrap().reserved_bytes < 2 * BLOCK);
     disk.set_capacity(None);
-    assert_eq!(wal.measure_space().unwrap().reserved_bytes, 128 * BLOCK);
+    assert_eq!(wal.measure_space(u64::MAX).unwrap().reserved_bytes, 128 * BLOCK);
+}
+
+#[test]
+fn reserve_grows_with_unsaved_entries_while_as_much_stays_free() {
+    let (disk, mut wal) = create(16);
+    let mut indexes = 1..;
+    let mut blocks_after = |entries: usize, unsaved: u64, free_blocks: u64| {
+        disk.set_capacity(None);
+        for index in indexes.by_ref().take(entries) {
+            let entry = Entry { id: EntryId { term: 1, index }, kind: 1, payload: Bytes::new() };
+            wal.append(&Batch { entries: vec![entry], ..Batch::default() }).unwrap();
+        }
+        disk.set_capacity(Some(disk.len() + free_blocks * BLOCK));
+        wal.measure_space(unsaved).unwrap();
+        wal::reserve_len(&disk) / BLOCK
+    };
+    assert_eq!(blocks_after(6, 1, 1000), 16);
+    assert_eq!(blocks_after(26, 1, 95), 16, "it would leave less than its own length");
+    assert_eq!(blocks_after(0, 1, 96), 16 + 40);
+    assert_eq!(blocks_after(20, 1, 0), 16 + 40, "a full disk gets nothing back");
+    assert_eq!(blocks_after(0, 45, 0), 16 + 8, "a checkpoint has saved all but 8 entries");
+    assert_eq!(blocks_after(300, 45, 1000), 16 * 17);
 }
 
 #[test]
 fn segment_takes_only_a_part_of_the_reserve_if_the_file_system_needs_headroom() {
     let (disk, mut wal) = create(1024);
-    wal.measure_space().unwrap();
+    wal.measure_space(u64::MAX).unwrap();
     disk.set_capacity(Some(disk.len()));
     disk.set_headroom(30 * BLOCK);
     for index in 1..100 {

@@ -166,7 +166,7 @@ impl<D: Disk> Storage<D> {
             Wal::start_over(entry_id(base.position), disk, identity, options, draw)?;
         warnings.append(&mut found.warnings);
         let restored = Restored { log: restored_log(found, base)?, state, ..Restored::default() };
-        let storage = Storage { wal };
+        let storage = Storage { wal, saved: restored.log.applied };
         let started = Started { storage, checkpoints, restored, is_new: false, warnings };
         started.complete()
     }
@@ -201,7 +201,7 @@ impl<D: Disk> Storage<D> {
             return Err(StorageError::Foreign { found: found.identity, wanted: identity });
         }
         let warnings = std::mem::take(&mut found.warnings);
-        let mut storage = Storage { wal };
+        let mut storage = Storage { wal, saved: checkpoint.position.index };
         check_restore_ended(&found, &checkpoint, is_received)?;
         storage.join_checkpoint(entry_id(checkpoint.position), is_received, &mut found)?;
         let mut restored = restored_log(found, checkpoint)?;
