@@ -402,6 +402,8 @@ impl Checkpoints {
                     if misfit == Misfit::DiskBeforeCut { 1 } else { MISFIT_RETRY_ELECTIONS };
                 self.receiving.end(context.after_elections(elections));
                 self.trim_log(context, outbox);
+                outbox
+                    .release(Release { saved: context.status().last.index, ..Release::default() });
             }
             CheckpointEvent::GivenUp | CheckpointEvent::Failed(_) => {
                 // The event does not say whether a write or a transfer failed. The leader repeats

@@ -7,7 +7,8 @@ use raft::Index;
 pub struct Release {
     /// The entries up to this one, which a durable checkpoint holds.
     pub up_to: Index,
-    /// The last entry of a new durable checkpoint, for which the reserve need not have room any more.
+    /// The entries up to this one need no room in the reserve any more. A durable checkpoint has
+    /// them, or a peer's will replace them.
     pub saved: Index,
     /// Ends the segment that is written first, so that a later release can give it up.
     pub ends_segment: bool,

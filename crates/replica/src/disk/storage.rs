@@ -22,7 +22,7 @@ const DATA_FILES_PER_SEGMENT: u64 = 8;
 /// A member's log. One thread owns it.
 pub struct Storage<D: Disk> {
     wal: Wal<D>,
-    /// The last entry of the newest checkpoint.
+    /// The last entry that needs no room in the reserve, usually that of the newest checkpoint.
     saved: Index,
 }
 

@@ -589,6 +589,27 @@ fn member_that_catches_up_drops_its_obsolete_checkpoint_if_that_is_enough() {
 }
 
 #[test]
+fn member_that_catches_up_uses_the_reserve_for_its_own_next_checkpoint() {
+    let (mut cluster, leader) = cluster_with(3, RESERVE, 4 << 20);
+    put_many(&mut cluster, leader, 100, "o");
+    let behind = cluster.follower();
+    cluster.isolate(behind);
+    put_many(&mut cluster, leader, 500, "n");
+    cluster.tick(100);
+    let request = cluster.request();
+    cluster.round(leader, vec![Input::Defragment { request }]);
+    cluster.tick(100);
+    let needed = bytes_of(&disk(&cluster, leader), ".data") as u64;
+    let disk = disk(&cluster, behind);
+    assert!(bytes_of(&disk, ".reserve") > 500_000);
+    disk.set_capacity(Some(disk.len() + needed - 100_000));
+    cluster.cut.clear();
+    cluster.tick(100);
+    assert_eq!(cluster.misfits, [Misfit::DiskBeforeCut]);
+    assert_eq!(cluster.contents(behind), cluster.contents(leader));
+}
+
+#[test]
 fn member_that_stops_without_its_obsolete_checkpoint_catches_up_later() {
     let (mut cluster, behind, leader) = cluster_with_obsolete_member();
     let disk = disk(&cluster, behind);
