@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use raft_kv_client::{Client, Options, Tls};
 use serde_json::json;
 
 use crate::support::archive::{Archive, until_archived};
@@ -41,11 +42,15 @@ fn metrics_of_the_last_release_remain() {
 async fn all_metrics(program: Option<PathBuf>) -> BTreeSet<String> {
     let archive = tempfile::tempdir().unwrap();
     let mut cluster = Archive::in_directory(archive.path()).cluster(2);
-    let (certificate, key) =
-        Ca::new().sign(&fields("member", 1)).write(&cluster.folder().join("own"));
+    let (ca, ca_file) = (Ca::new(), cluster.folder().join("ca.crt"));
+    fs::write(&ca_file, ca.pem()).unwrap();
+    let (certificate, key) = ca.sign(&fields("member", 1)).write(&cluster.folder().join("own"));
+    let mut secure_url = String::new();
     for member in &mut cluster.members {
-        let urls = format!("http://{},https://127.0.0.1:{}", member.endpoint(), free_port());
-        member.set_flag("listen-client-urls", &urls);
+        secure_url = format!("https://127.0.0.1:{}", free_port());
+        member
+            .set_flag("listen-client-urls", &format!("http://{},{secure_url}", member.endpoint()));
+        member.set_flag("trusted-ca-file", ca_file.to_str().unwrap());
         member.set_flag("cert-file", certificate.to_str().unwrap());
         member.set_flag("key-file", key.to_str().unwrap());
         member.set_flag("metrics", "extensive");
@@ -60,6 +65,9 @@ async fn all_metrics(program: Option<PathBuf>) -> BTreeSet<String> {
     until_archived(&cluster, put(&cluster, "key value").await, "").await;
     stdout(client(&cluster, "get key").await);
     let _watch = Watch::open(&connect(&cluster.members[0])).await.unwrap();
+    let tls = Tls::new().ca_file(ca_file).identity_files(certificate, key);
+    let with_certificate = Client::with_options(secure_url, Options::default().tls(tls)).unwrap();
+    with_certificate.get("key").await.unwrap();
     let mut http = Http::new(&cluster.members[0].endpoint());
     http.get("/readyz");
     let alarm = json!({"action": "ACTIVATE", "alarm": "NOSPACE", "memberID": "1"});
