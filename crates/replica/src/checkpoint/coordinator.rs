@@ -397,14 +397,7 @@ impl Checkpoints {
                 // The repair frees the same space.
                 self.end_reclaiming(context, Reply::Defragmented, outbox);
             }
-            CheckpointEvent::Misfit(misfit) => {
-                let elections =
-                    if misfit == Misfit::DiskBeforeCut { 1 } else { MISFIT_RETRY_ELECTIONS };
-                self.receiving.end(context.after_elections(elections));
-                self.trim_log(context, outbox);
-                outbox
-                    .release(Release { saved: context.status().last.index, ..Release::default() });
-            }
+            CheckpointEvent::Misfit(misfit) => self.on_misfit(context, misfit, outbox),
             CheckpointEvent::GivenUp | CheckpointEvent::Failed(_) => {
                 // The event does not say whether a write or a transfer failed. The leader repeats
                 // its offer, but the cause, such as a full disk, may last a while.
@@ -421,6 +414,14 @@ impl Checkpoints {
             }
         }
         None
+    }
+
+    /// Frees what the log and the reserve can give to a peer's checkpoint, and retries later.
+    fn on_misfit(&mut self, context: &mut Context, misfit: Misfit, outbox: &mut Outbox) {
+        let elections = if misfit == Misfit::DiskBeforeCut { 1 } else { MISFIT_RETRY_ELECTIONS };
+        self.receiving.end(context.after_elections(elections));
+        self.trim_log(context, outbox);
+        outbox.release(Release { saved: context.status().last.index, ..Release::default() });
     }
 
     fn note_failure(&mut self, event: &CheckpointEvent) {
