@@ -142,7 +142,6 @@ fn abort_on_panic() {
 fn main() -> ExitCode {
     allocator::configure();
     server::register_memory_return(allocator::return_at_once);
-    server::allow_huge_pages(false);
     abort_on_panic();
     let mut words = std::env::args_os();
     let path = PathBuf::from(words.next().unwrap_or_default());

@@ -18,7 +18,6 @@ mod rpc;
 pub mod settings;
 
 pub use base::os::freed_memory::register_memory_return;
-pub use base::os::huge_pages::allow_huge_pages;
 pub use base::version::API_VERSION;
 pub use base::{cluster, identity, urls};
 pub use datadir::exclusion::read as exclusion;

@@ -8,6 +8,19 @@ use std::ffi::{c_int, c_long};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// Runs before mimalloc's own constructor, whose first allocations would take two huge pages. The
+/// program allows those later, where they pay.
+#[cfg(target_os = "linux")]
+#[used]
+// SAFETY: the function has a constructor's signature, and only makes a system call.
+#[unsafe(link_section = ".init_array.00100")]
+static DISABLE_HUGE_PAGES: extern "C" fn() = {
+    extern "C" fn disable() {
+        let _ = rustix::thread::disable_transparent_huge_pages(true);
+    }
+    disable
+};
+
 /// The number of `mi_option_purge_delay` in `mimalloc.h`.
 const PURGE_DELAY: c_int = 15;
 /// Milliseconds for which freed memory is kept. In mimalloc's default of a second, a busy member

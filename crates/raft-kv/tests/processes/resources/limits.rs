@@ -182,6 +182,18 @@ fn idle_connections_leave_the_member_its_own_files() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn new_member_has_no_huge_pages() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let path = format!("/proc/{}/smaps_rollup", cluster.members[0].process_id());
+        let memory = std::fs::read_to_string(path).unwrap();
+        let huge = memory.lines().find_map(|line| line.strip_prefix("AnonHugePages:"));
+        assert_eq!(huge.map(str::trim), Some("0 kB"));
+    });
+}
+
+#[test]
 fn too_few_open_files_are_said_at_once() {
     let mut cluster = Cluster::new(Kind::RaftKv, 1, &[]);
     cluster.members[0].wrapper = with_open_files(40, 100);

@@ -1,4 +1,5 @@
 //! Transparent huge pages, which this program uses only while it loads a large checkpoint.
+//! The crate `allocator` disables them before `main`.
 //!
 //! A fault that clears a huge page takes as long as hundreds of small ones, which doubles the p99 of
 //! puts. While no client waits, only the total time counts, and that is much lower.
@@ -31,9 +32,7 @@ fn are_useful(store_bytes: u64, limit: u64, page_bytes: usize) -> bool {
 }
 
 /// Sets whether the kernel follows the allocator's requests for huge pages. It may refuse to.
-pub fn allow_huge_pages(
-    #[allow(unused_variables, reason = "only Linux has them")] is_allowed: bool,
-) {
+fn allow_huge_pages(#[allow(unused_variables, reason = "only Linux has them")] is_allowed: bool) {
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(!is_allowed);
 }
