@@ -1,7 +1,6 @@
 //! Opens the data directory at a start, and repairs it if necessary.
 
 use crate::base::limits::{PROGRESS_INTERVAL, log_bytes_of_test};
-use crate::base::os::freed_memory;
 use crate::base::os::huge_pages::HugePages;
 use crate::base::os::random::random_u64;
 use crate::datadir::{exclusion, text_files};
@@ -67,8 +66,6 @@ pub(super) fn open_data(
         started => started,
     };
     let started = started.map_err(storage_error)?;
-    // The new threads would reuse the freed buffers for their first allocations, and keep all of them.
-    freed_memory::return_at_once(false);
     // Now the directory is known to be this member's.
     text_files::write_members(files.path(), &setup.cluster).map_err(at)?;
     exclusion::clear(files.path()).map_err(at)?;
