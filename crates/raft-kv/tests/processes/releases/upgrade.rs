@@ -40,6 +40,12 @@ const LEASE_TTL: i64 = 86_400;
 const FILLERS_MAX: usize = 1000;
 
 #[test]
+#[ignore = "needs a binary of commit 16f9c655 in RAFT_KV_BINARY_16F9C655"]
+fn rolling_upgrade_from_16f9c655_loses_nothing() {
+    run_alone(upgrade_from(&binary("16f9c655"), FeatureLevel(20)));
+}
+
+#[test]
 #[ignore = "needs a binary of commit c965d5f4 in RAFT_KV_BINARY_C965D5F4"]
 fn rolling_upgrade_from_c965d5f4_loses_nothing() {
     run_alone(upgrade_from(&binary("c965d5f4"), FeatureLevel(19)));
