@@ -37,8 +37,8 @@ fn recovery_refuses_the_directory_of_a_trial_restore() {
 fn recovery_doubts_a_hidden_history_unless_a_leader_is_common() {
     block_on(async {
         let mut cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
-        let [file, trial, live, copy] =
-            ["snapshot.db", "trial", "live", "copy"].map(|name| cluster.folder().join(name));
+        let [file, trial, live, copy, later] = ["snapshot.db", "trial", "live", "copy", "later"]
+            .map(|name| cluster.folder().join(name));
         stdout(client(&cluster, &format!("snapshot save {}", file.display())).await);
         cluster.members[0].terminate();
         let restore = |cluster: &Cluster| {
@@ -52,9 +52,17 @@ fn recovery_doubts_a_hidden_history_unless_a_leader_is_common() {
         restore(&cluster);
         write_and_stop(&mut cluster).await;
         cluster.members[0].copy_data_dir(&trial);
+        write_and_stop(&mut cluster).await;
+        cluster.members[0].copy_data_dir(&later);
         corrupt_manifests(&live);
         let printed = stdout(raft_kv("recover").arg(&live).arg(&copy).run());
         assert!(!printed.contains("hides the history"), "{printed}");
+
+        // Only the trial's second leader stays readable here, and `copy` has never had that leader.
+        corrupt_manifests(&later);
+        corrupt_first_entries(&later);
+        let printed = stdout(raft_kv("recover").arg(&later).arg(&copy).run());
+        assert!(printed.contains("hides the history"), "{printed}");
 
         corrupt_first_entries(&live);
         let refusal = raft_kv("recover --new-cluster").arg(&live).arg(&trial).run();
