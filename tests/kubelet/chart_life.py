@@ -10,7 +10,7 @@ from commands import eventually, get, report, require_refusal, run
 from images import CHART
 from release import DOMAIN, NO_PAUSES, Release
 
-OLD_RELEASE = "c965d5f4"
+OLD_RELEASE = "16f9c655"
 OLD_TAG = "released"
 
 
@@ -23,7 +23,7 @@ def upgrade_from_old_release(folder: Path) -> None:
     run(release.command("install", f"image.tag={OLD_TAG}"))
     release.verify(3)
     writer = release.start_writer()
-    with writer.step("old: the chart and the image were upgraded from 0.3.0"):
+    with writer.step("old: the chart and the image were upgraded from 0.4.0"):
         pods = set(release.pods())
         run(f"helm upgrade {release.release} {CHART} --reuse-values --set=image.tag=")
         release.verify(3, replacing=pods)

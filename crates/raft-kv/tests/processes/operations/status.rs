@@ -156,33 +156,3 @@ fn status_shows_a_failing_backup_to_all_users_and_its_cause_only_to_root() {
         }
     });
 }
-
-/// The nightly part `upgrade` selects its tests by this name.
-mod upgrade {
-    use super::*;
-
-    #[test]
-    #[ignore = "needs a binary of commit 50e6af11 in RAFT_KV_BINARY_50E6AF11"]
-    fn status_beside_50e6af11_checks_all_members_from_either_release() {
-        block_on(async {
-            let mut cluster = Cluster::new(Kind::RaftKv, 3, &[]);
-            cluster.members[0].program =
-                Some(std::env::var("RAFT_KV_BINARY_50E6AF11").unwrap().into());
-            cluster.members.iter_mut().for_each(Member::start);
-            cluster.wait_until_serving().await;
-            for member in &cluster.members[..2] {
-                reports(member, "", &[r#""featureLevel":15"#, "it runs an older release, so"])
-                    .await;
-                until("only m1 has a problem", async || problems(member).await == 1).await;
-            }
-            cluster.members[2].kill();
-            for member in &cluster.members[..2] {
-                assert!(problems(member).await > 1);
-            }
-        });
-    }
-
-    async fn problems(member: &Member) -> usize {
-        status(member, "").await["problems"].as_array().unwrap().len()
-    }
-}

@@ -1,8 +1,8 @@
 //! Rolling upgrades: the members of an earlier build are replaced one by one under writes, and no
 //! acknowledged write is lost.
 //!
-//! Each test reads the path of its earlier binary from an environment variable.
-//! `tests/released/build COMMIT` builds that binary and prints the path.
+//! The earlier build is the previous release. `tests/released/build 16f9c655` builds its binary, and
+//! prints the path for `RAFT_KV_BINARY_16F9C655`.
 
 mod held;
 mod pairs;
@@ -27,7 +27,7 @@ use crate::support::cluster::{
 };
 use crate::support::command::{self, revision, stdout};
 use crate::support::kv::{Connection, status};
-use crate::support::store::{all_keys, delete_all, load, op, put, puts, until};
+use crate::support::store::{all_keys, op, put, until};
 use crate::support::writers::start_load;
 use crate::support::{print_note, run_alone, seed};
 
@@ -39,41 +39,20 @@ const LEASE_TTL: i64 = 86_400;
 /// Maximum number of filler entries of 1 MiB that a checkpoint or a cut of the log may take.
 const FILLERS_MAX: usize = 1000;
 
+/// The highest feature level of the previous release.
+const OLD_LEVEL: FeatureLevel = FeatureLevel(20);
+
 #[test]
-#[ignore = "needs a binary of commit 16f9c655 in RAFT_KV_BINARY_16F9C655"]
-fn rolling_upgrade_from_16f9c655_loses_nothing() {
-    run_alone(upgrade_from(&binary("16f9c655"), FeatureLevel(20)));
+#[ignore = "needs the binary of the previous release"]
+fn rolling_upgrade_loses_nothing() {
+    run_alone(upgrade_from(&previous_release(), OLD_LEVEL));
 }
 
 #[test]
-#[ignore = "needs a binary of commit c965d5f4 in RAFT_KV_BINARY_C965D5F4"]
-fn rolling_upgrade_from_c965d5f4_loses_nothing() {
-    run_alone(upgrade_from(&binary("c965d5f4"), FeatureLevel(19)));
-}
-
-#[test]
-#[ignore = "needs a binary of commit 50e6af11 in RAFT_KV_BINARY_50E6AF11"]
-fn rolling_upgrade_from_50e6af11_loses_nothing() {
-    run_alone(upgrade_from(&binary("50e6af11"), FeatureLevel(15)));
-}
-
-#[test]
-#[ignore = "needs a binary of commit 50e6af11 in RAFT_KV_BINARY_50E6AF11"]
-fn rolling_upgrade_from_50e6af11_continues_the_backup_without_a_gap() {
-    run_alone(upgrade_with_backup(&binary("50e6af11")));
-}
-
-#[test]
-#[ignore = "needs a binary of commit 50e6af11 in RAFT_KV_BINARY_50E6AF11"]
-fn rolling_upgrade_from_50e6af11_keeps_the_tokens_of_both_builds_valid() {
-    run_alone(upgrade_with_tokens(&binary("50e6af11")));
-}
-
-#[test]
-#[ignore = "needs a binary of commit 50e6af11 in RAFT_KV_BINARY_50E6AF11"]
-fn members_go_back_to_50e6af11_before_the_feature_level_rises() {
+#[ignore = "needs the binary of the previous release"]
+fn members_go_back_before_the_feature_level_rises() {
     run_alone(async {
-        let (earlier, level) = (binary("50e6af11"), FeatureLevel(15));
+        let (earlier, level) = (previous_release(), OLD_LEVEL);
         let mut cluster = start_cluster_of(&earlier, &[]).await;
         until("the level is reached", async || logged_level(&cluster.members[2]) == level).await;
         put(&connect(&cluster.members[2]), "key", 4000).await.unwrap();
@@ -122,40 +101,15 @@ async fn compare_and_keep_value(cluster: &Cluster) {
 }
 
 #[test]
-#[ignore = "needs a binary of commit 53932d2a in RAFT_KV_BINARY_53932D2A"]
-fn release_53932d2a_refuses_a_new_directory_and_reopens_its_own() {
-    run_alone(async {
-        let mut cluster = start_cluster_of(&binary("53932d2a"), &[]).await;
-        upgrade(&mut cluster.members[0]).await;
-        cluster.add().start();
-        cluster.wait_until_serving().await;
-        for n in [0, 3] {
-            cluster.members[n].terminate();
-            cluster.members[n].program = Some(binary("53932d2a"));
-        }
-        cluster.members[0].start();
-        wait_until_member_serves(&mut cluster.members[0]).await;
-        crate::support::members::is_refused(&mut cluster.members[3], "use a different --data-dir")
-            .await;
-    });
+#[ignore = "needs the binary of the previous release"]
+fn earlier_source_with_a_raised_revision_deletes_no_key_of_the_copy() {
+    run_alone(crate::support::site::check_raised_revision(Some(&previous_release())));
 }
 
 #[test]
-#[ignore = "needs a binary of commit 53932d2a in RAFT_KV_BINARY_53932D2A"]
-fn source_of_53932d2a_with_a_raised_revision_deletes_no_key_of_the_copy() {
-    run_alone(crate::support::site::check_raised_revision(Some(&binary("53932d2a"))));
-}
-
-#[test]
-#[ignore = "needs a binary of commit 53932d2a in RAFT_KV_BINARY_53932D2A"]
-fn rolling_upgrade_from_53932d2a_loses_nothing() {
-    run_alone(upgrade_from(&binary("53932d2a"), FeatureLevel(11)));
-}
-
-#[test]
-#[ignore = "needs a binary of commit 53932d2a in RAFT_KV_BINARY_53932D2A"]
-fn rolling_upgrade_from_53932d2a_continues_the_backup_without_a_gap() {
-    run_alone(upgrade_with_backup(&binary("53932d2a")));
+#[ignore = "needs the binary of the previous release"]
+fn rolling_upgrade_continues_the_backup_without_a_gap() {
+    run_alone(upgrade_with_backup(&previous_release()));
 }
 
 async fn upgrade_with_backup(earlier: &Path) {
@@ -193,9 +147,9 @@ async fn upgrade_with_backup(earlier: &Path) {
 }
 
 #[test]
-#[ignore = "needs a binary of commit 53932d2a in RAFT_KV_BINARY_53932D2A"]
-fn rolling_upgrade_from_53932d2a_keeps_the_tokens_of_both_builds_valid() {
-    run_alone(upgrade_with_tokens(&binary("53932d2a")));
+#[ignore = "needs the binary of the previous release"]
+fn rolling_upgrade_keeps_the_tokens_of_both_builds_valid() {
+    run_alone(upgrade_with_tokens(&previous_release()));
 }
 
 async fn upgrade_with_tokens(earlier: &Path) {
@@ -224,55 +178,44 @@ async fn upgrade_with_tokens(earlier: &Path) {
 }
 
 #[test]
-#[ignore = "needs a binary of commit fc0957e in RAFT_KV_BINARY_FC0957E"]
-fn rolling_upgrade_from_fc0957e_loses_nothing() {
-    run_alone(upgrade_from(&binary("fc0957e"), FeatureLevel(6)));
-}
-
-/// That release cannot be asked for pieces.
-#[test]
-#[ignore = "needs a binary of commit fc0957e in RAFT_KV_BINARY_FC0957E"]
-fn corrupt_member_among_members_of_fc0957e_replaces_its_log() {
+#[ignore = "needs the binary of the previous release"]
+fn corrupt_member_is_repaired_by_members_of_the_previous_release() {
     run_alone(async {
-        let mut cluster = start_cluster_of(&binary("fc0957e"), &[]).await;
+        let mut cluster = start_cluster_of(&previous_release(), &[]).await;
         let member = &mut cluster.members[0];
+        put(&connect(member), "key", 10).await.unwrap();
         member.kill();
         std::fs::remove_file(member.files_dir().join("0000000000000001.wal")).unwrap();
         member.program = None;
         member.start();
-        member.says("replacing this member's log", 0).await;
         wait_until_member_serves(member).await;
+        assert_eq!(connect(member).range(all_keys()).await.unwrap().count, 1);
     });
 }
 
-/// That release had no limits of cost, so its log may hold commands that feature levels 2 to 8 refuse.
 #[test]
-#[ignore = "needs a binary of commit dc088a5 in RAFT_KV_BINARY_DC088A5"]
-fn costly_commands_in_the_log_of_dc088a5_keep_their_effect() {
+#[ignore = "needs the binary of the previous release"]
+fn status_checks_all_members_from_either_release() {
     run_alone(async {
-        let mut cluster = Cluster::new(Kind::RaftKv, 1, &["--max-txn-ops=60000"]);
-        let member = &mut cluster.members[0];
-        member.program = Some(binary("dc088a5"));
-        member.start();
-        wait_until_member_serves(member).await;
-        let connection = Connection::new(&member.endpoint(), START_LIMIT);
-        load(&connection, 60_000, 1, 0).await;
-        assert_eq!(connection.delete(delete_all(false)).await.unwrap().deleted, 60_000);
-        connection.txn(puts(0..2500, 2, 0)).await.unwrap();
-        let before = connection.range(all_keys()).await.unwrap().kvs;
-        member.kill();
-        member.program = None;
-        member.start();
-        wait_until_member_serves(member).await;
-        let after = Connection::new(&member.endpoint(), START_LIMIT).range(all_keys()).await;
-        assert!(before.len() == 2500 && after.unwrap().kvs == before);
+        let mut cluster = start_cluster_of(&previous_release(), &[]).await;
+        upgrade(&mut cluster.members[1]).await;
+        let status = async |member: &Member| {
+            command::run(&[], &format!("--endpoints={} status", member.endpoint())).await
+        };
+        for member in &cluster.members[..2] {
+            until("it finds no problem", async || status(member).await.status.success()).await;
+        }
+        cluster.members[2].kill();
+        for member in &cluster.members[..2] {
+            assert!(!status(member).await.status.success());
+        }
     });
 }
 
-fn binary(commit: &str) -> PathBuf {
-    let variable = format!("RAFT_KV_BINARY_{}", commit.to_uppercase());
-    let path = PathBuf::from(std::env::var_os(&variable).unwrap_or_default());
-    assert!(path.is_file(), "set {variable} to the output of `tests/released/build {commit}`");
+fn previous_release() -> PathBuf {
+    const VARIABLE: &str = "RAFT_KV_BINARY_16F9C655";
+    let path = PathBuf::from(std::env::var_os(VARIABLE).unwrap_or_default());
+    assert!(path.is_file(), "set {VARIABLE} to the output of `tests/released/build 16f9c655`");
     path
 }
 
@@ -379,11 +322,10 @@ async fn replace_members(cluster: &mut Cluster, level: FeatureLevel, load: &Load
     }
 }
 
-/// Returns the highest feature level that this build has logged at a member.
+/// Returns the highest feature level that a member has logged.
 fn logged_level(member: &Member) -> FeatureLevel {
-    // Released builds name the field `level`.
-    let log = member.log().replace("feature_level=", "level=");
-    let is_logged = |level: &u32| log.contains(&format!("{LEVEL_RAISED} level={level}"));
+    let log = member.log();
+    let is_logged = |level: &u32| log.contains(&format!("{LEVEL_RAISED} feature_level={level}"));
     (1..=FeatureLevel::LATEST.0).rfind(is_logged).map_or(FeatureLevel::FIRST, FeatureLevel)
 }
 

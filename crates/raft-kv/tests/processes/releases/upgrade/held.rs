@@ -3,14 +3,15 @@
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use replica::FeatureLevel;
+use replica::{Auth, FeatureLevel};
 use serde_json::Value;
+use snapshot::{Encoder, Origin};
 use splitmix64::SplitMix64;
 use tokio::task::LocalSet;
 
 use super::{
-    Load, binary, compare_and_keep_value, fill_log_until, logged_level, start_from_checkpoint,
-    stop_member, upload_from, write,
+    Load, OLD_LEVEL, compare_and_keep_value, fill_log_until, logged_level, previous_release,
+    start_from_checkpoint, stop_member, upload_from, write,
 };
 use crate::support::archive::{Archive, assert_restorable, until_archived};
 use crate::support::cluster::{Cluster, Kind, Member, connect, wait_until_member_serves};
@@ -20,13 +21,11 @@ use crate::support::command::{
 use crate::support::store::{put, until};
 use crate::support::{run_alone, seed};
 
-const OLD_LEVEL: FeatureLevel = FeatureLevel(15);
-
 #[test]
-#[ignore = "needs a binary of commit 50e6af11 in RAFT_KV_BINARY_50E6AF11"]
-fn upgrade_from_50e6af11_is_undone_and_then_finished() {
+#[ignore = "needs the binary of the previous release"]
+fn upgrade_is_undone_and_then_finished() {
     run_alone(async {
-        let (earlier, folder) = (binary("50e6af11"), tempfile::tempdir().unwrap());
+        let (earlier, folder) = (previous_release(), tempfile::tempdir().unwrap());
         let archive = Archive::in_directory(folder.path());
         let url = format!("--backup-url={}", archive.url);
         let mut cluster = Cluster::new(Kind::RaftKv, 3, &[&url, "--backup-interval=100ms"]);
@@ -55,30 +54,19 @@ fn upgrade_from_50e6af11_is_undone_and_then_finished() {
 }
 
 #[test]
-#[ignore = "needs a binary of commit 50e6af11 in RAFT_KV_BINARY_50E6AF11"]
+#[ignore = "needs the binary of the previous release"]
 fn held_primary_warns_of_its_promoted_standby() {
     run_alone(async {
-        let mut primary = Cluster::new(Kind::RaftKv, 1, &[]);
-        let member = &mut primary.members[0];
-        member.wrapper = ["env", "ETCD_HOLD_UPGRADE=true"].map(str::to_owned).into();
-        member.program = Some(binary("50e6af11"));
-        member.start();
-        wait_until_member_serves(member).await;
-        put(&connect(member), "key", 10).await.unwrap();
-        let follow = format!("--follow=http://{}", member.endpoint());
+        let mut primary = start_held_at_level_15().await;
         Box::pin(replace(&mut primary, 0, None)).await;
-
-        let mut standby = Cluster::new(Kind::RaftKv, 1, &[&follow]);
-        standby.members[0].start();
-        let promotes = async || client(&standby, "follow promote --yes").await.status.success();
-        until("the standby is promoted", promotes).await;
+        let _standby = promoted_standby_of(&primary).await;
         let status = client(&primary, "follow status").await;
         assert_prints(&status, true, &["follow resume", "only if no other cluster accepts writes"]);
     });
 }
 
 #[test]
-#[ignore = "needs a binary of commit 50e6af11 in RAFT_KV_BINARY_50E6AF11"]
+#[ignore = "needs the binary of the previous release"]
 fn status_reports_a_lost_primary_whose_url_is_unknown() {
     run_alone(async {
         const PROBLEM: &str = "the old primary may accept writes too";
@@ -97,7 +85,7 @@ fn status_reports_a_lost_primary_whose_url_is_unknown() {
 }
 
 #[test]
-#[ignore = "needs a binary of commit 50e6af11 in RAFT_KV_BINARY_50E6AF11"]
+#[ignore = "needs the binary of the previous release"]
 fn finished_upgrade_stores_the_url_of_a_connected_old_primary() {
     run_alone(async {
         let (mut primary, standby) = Box::pin(held_after_failover()).await;
@@ -111,20 +99,48 @@ fn finished_upgrade_stores_the_url_of_a_connected_old_primary() {
     });
 }
 
-/// Returns a stopped primary, and a standby that was promoted with 0.2.0 and now runs this build.
-async fn held_after_failover() -> (Cluster, Cluster) {
-    let mut primary = Cluster::start(Kind::RaftKv, 1, &[]).await;
-    let source = format!("http://{}", primary.members[0].endpoint());
-    let mut standby = Cluster::new(Kind::RaftKv, 1, &[&format!("--follow={source}")]);
-    standby.members[0].program = Some(binary("50e6af11"));
+/// Starts a cluster of the previous release, which holds it at the level of a restored
+/// snapshot of etcd.
+async fn start_held_at_level_15() -> Cluster {
+    let (store, file) = (store::Store::new(), tempfile::NamedTempFile::new().unwrap());
+    let encoder = Encoder::new(store.as_view(), &Auth::default(), Origin::default());
+    std::fs::write(&file, encoder.into_bytes()).unwrap();
+    let mut cluster = Cluster::new(Kind::RaftKv, 1, &[]);
+    let member = &mut cluster.members[0];
+    let mut restore = isolated(&previous_release());
+    restore.words("snapshot restore").arg(file.path()).args(member.restore_flags()).succeeds();
+    member.set_flag("hold-upgrade", "true");
+    member.program = Some(previous_release());
+    member.start();
+    wait_until_member_serves(member).await;
+    put(&connect(member), "first", 10).await.unwrap();
+    cluster
+}
+
+async fn promoted_standby_of(primary: &Cluster) -> Cluster {
+    let follow = format!("--follow=http://{}", primary.members[0].endpoint());
+    let mut standby = Cluster::new(Kind::RaftKv, 1, &[&follow]);
     standby.members[0].start();
+    let promotes = async || client(&standby, "follow promote --yes").await.status.success();
+    until("the standby is promoted", promotes).await;
+    standby
+}
+
+/// Returns a stopped primary, and a standby that was promoted at level 15 and now runs this build.
+async fn held_after_failover() -> (Cluster, Cluster) {
+    // At that level a restored cluster follows only after a switchover.
+    let mut standby = start_held_at_level_15().await;
+    let mut primary = promoted_standby_of(&standby).await;
+    stop_member(&mut standby.members[0]).await;
+    standby.members[0].set_flag("follow", &format!("http://{}", primary.members[0].endpoint()));
+    standby.members[0].start();
+    until("it follows", async || client(&standby, "follow resume").await.status.success()).await;
     put(&connect(&primary.members[0]), "key", 10).await.unwrap();
     let has_key = async || !client(&standby, "get key").await.stdout.is_empty();
     until("the key is copied", has_key).await;
     primary.members[0].kill();
     stdout(client(&standby, "follow promote --source-lost --yes").await);
 
-    standby.members[0].set_flag("hold-upgrade", "true");
     Box::pin(replace(&mut standby, 0, None)).await;
     (primary, standby)
 }
@@ -134,7 +150,7 @@ async fn go_back_and_forward(cluster: &mut Cluster, archive: &Archive, earlier: 
         for n in 0..3 {
             replace(cluster, n, program).await;
             upload_from(cluster, n).await;
-            if n < 2 {
+            if n < 2 && OLD_LEVEL < FeatureLevel::LATEST {
                 let refused = client(cluster, "upgrade finish").await;
                 assert_prints(&refused, false, &["runs an older release, so upgrade it"]);
             }
@@ -148,7 +164,8 @@ async fn go_back_and_forward(cluster: &mut Cluster, archive: &Archive, earlier: 
         assert!(cluster.members.iter().all(|member| logged_level(member) <= OLD_LEVEL));
     }
     let status: Value = stdout(client(cluster, "upgrade status -w json").await).parse().unwrap();
-    assert!(status["state"] == "held" && status["featureLevel"] == OLD_LEVEL.0, "{status}");
+    let state = if OLD_LEVEL < FeatureLevel::LATEST { "held" } else { "finished" };
+    assert!(status["state"] == state && status["featureLevel"] == OLD_LEVEL.0, "{status}");
     Box::pin(assert_restores_open_with(earlier, archive, cluster)).await;
     assert_prints(&client(cluster, "upgrade finish").await, true, &["no upgrade is pending"]);
     for member in &cluster.members {

@@ -1,17 +1,18 @@
-//! A cluster of release 0.3.0 and one of this build follow and replace each other.
+//! A cluster of the previous release and one of this build follow and replace each other.
 
-use super::binary;
+use replica::FeatureLevel;
+
+use super::{OLD_LEVEL, logged_level, previous_release, upgrade};
 use crate::support::cluster::Kind;
-use crate::support::command::assert_prints;
 use crate::support::run_alone;
 use crate::support::site::{Site, put};
 use crate::support::store::until;
 
 #[test]
-#[ignore = "needs a binary of commit c965d5f4 in RAFT_KV_BINARY_C965D5F4"]
-fn pair_with_c965d5f4_switches_over_and_fails_over_in_both_directions() {
+#[ignore = "needs the binary of the previous release"]
+fn pair_of_both_builds_switches_over_and_fails_over_in_both_directions() {
     run_alone(async {
-        let mut old = Site::source(Kind::RaftKv, 1, Some(&binary("c965d5f4"))).await;
+        let mut old = Site::source(Kind::RaftKv, 1, Some(&previous_release())).await;
         let mut new = old.start_follower(1, &[]).await;
         old.kill();
         old.point_at(&new);
@@ -23,7 +24,8 @@ fn pair_with_c965d5f4_switches_over_and_fails_over_in_both_directions() {
             put(&standby.bob(), "key-a", "switched").await;
             if std::ptr::eq(primary, &new) {
                 new.succeeds("follow relay off").await;
-                assert!(new.succeeds("follow detach --dry-run").await.contains("fences this copy"));
+                let plan = new.succeeds("follow detach --dry-run").await;
+                assert!(!plan.contains("fences this copy"), "{plan}");
             }
         }
         // A primary that has run `follow stop` finds no successor when it returns in the next round.
@@ -45,25 +47,18 @@ fn pair_with_c965d5f4_switches_over_and_fails_over_in_both_directions() {
 }
 
 #[test]
-#[ignore = "needs a binary of commit c965d5f4 in RAFT_KV_BINARY_C965D5F4"]
+#[ignore = "needs the binary of the previous release"]
 fn members_of_both_builds_agree_on_each_step_of_a_held_standby() {
     run_alone(async {
         let mut source = Site::source(Kind::RaftKv, 1, None).await;
         let mut mixed = source.follower(3, &[]);
-        mixed.cluster.members[0].program = Some(binary("c965d5f4"));
+        mixed.cluster.members[0].program = Some(previous_release());
         mixed.start();
         mixed.until_state("following").await;
         source.kill();
         source.point_at(&mixed);
         source.cluster.members[0].remove_flag("follow");
         source.start();
-        let at_new = format!("--endpoints={}", mixed.cluster.endpoints()[1]);
-        let refused = crate::support::command::run(
-            &[],
-            &format!("{} {at_new} follow detach --yes", mixed.root_flags()),
-        )
-        .await;
-        assert_prints(&refused, false, &["feature level 20"]);
         for (site, command) in [
             (&mixed, "follow verify"),
             (&mixed, "follow promote --yes"),
@@ -76,6 +71,14 @@ fn members_of_both_builds_agree_on_each_step_of_a_held_standby() {
             mixed.succeeds("defrag").await;
         }
         until("it follows again", async || mixed.run("follow status").await.status.success()).await;
+        assert!(mixed.cluster.members.iter().all(|member| logged_level(member) == OLD_LEVEL));
+        upgrade(&mut mixed.cluster.members[0]).await;
+        for member in &mixed.cluster.members {
+            until("the level rises", async || logged_level(member) == FeatureLevel::LATEST).await;
+        }
+        put(&source.bob(), "key-a", "raised").await;
+        until("the copy is equal", async || mixed.run("follow verify").await.status.success())
+            .await;
         for member in &mixed.cluster.members {
             assert!(!member.log().contains(" ERROR "), "{}", member.log());
         }
