@@ -30,6 +30,7 @@
 //! | 18 | the same; followers commit and read in one round trip, and suspect a silent leader |
 //! | 19 | the same; data files may have compressed values |
 //! | 20 | revocations, and steps that detach a cluster or list its standbys; histories have identities |
+//! | 21 | the same; the formats that safe defaults need |
 
 use store::CostLimits;
 
@@ -41,7 +42,7 @@ impl FeatureLevel {
     /// The level at which every log starts.
     pub const FIRST: FeatureLevel = FeatureLevel(1);
     /// The highest level that this release supports.
-    pub const LATEST: FeatureLevel = FeatureLevel(20);
+    pub const LATEST: FeatureLevel = FeatureLevel(21);
     /// The lowest level of a restored cluster, which is the highest of release 0.2.0.
     pub const RESTORED_MIN: FeatureLevel = FeatureLevel(15);
     /// Since this level entries may have layout 2.
@@ -97,6 +98,8 @@ impl FeatureLevel {
     /// Since this level checkpoints merge small data files. All members begin that together, so that
     /// their files stay equal.
     pub const MERGED_FILES: FeatureLevel = FeatureLevel(20);
+    /// Since this level members write the formats that safe defaults need, which 0.4.0 cannot read.
+    pub const SAFE_DEFAULTS: FeatureLevel = FeatureLevel(21);
 
     /// Returns the limits of a command's cost at this level, given those of one step.
     pub fn cost_limits(self, one_step: CostLimits) -> CostLimits {
