@@ -265,6 +265,7 @@ lost_machine_is_replaced_and_locked_out() {
 }
 
 bundle_of_the_replaced_member_is_refused() {
+    needs_operator "setup revoke member-m3"
     rm -r "$folder/m3.disk/member" "$folder/m3/etc/raft-kv/member"
     options_of m3
     power_on m3 "${options[@]}"

@@ -27,7 +27,7 @@ pub fn status(global: &Global) -> ExitCode {
         let mut findings = Findings::of(&survey);
         endpoints::check(&dead, &survey, &mut findings);
         revocations::check(&survey, &mut findings);
-        own_certificate::check(&global.security, &mut findings);
+        own_certificate::check(&global.security, &survey, &mut findings);
         session.print(if is_json {
             output::as_json(&survey, &findings)
         } else {

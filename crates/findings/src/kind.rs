@@ -41,6 +41,8 @@ pub enum Kind<'a> {
     Certificate,
     /// A client's certificate is due for renewal.
     ClientCertificate,
+    /// A replaced or removed member has a certificate that is not revoked.
+    UnrevokedMember,
     /// Members differ in a setting that must be equal.
     SettingDiffers,
     /// A member has a root password, but authentication is off.
@@ -70,6 +72,7 @@ impl<'a> Kind<'a> {
             Kind::StandbyRefusesClients => "standby_refuses_clients",
             Kind::Certificate => "certificate",
             Kind::ClientCertificate => "client_certificate",
+            Kind::UnrevokedMember => "unrevoked_member",
             Kind::SettingDiffers => "setting_differs",
             Kind::PasswordIgnored => "password_ignored",
         }

@@ -9,4 +9,4 @@ mod survey;
 
 pub use kind::Kind;
 pub use rules::Findings;
-pub use survey::{Member, Survey, backup_of};
+pub use survey::{Member, Survey, backup_of, is_ca_flag};

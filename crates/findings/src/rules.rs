@@ -8,7 +8,7 @@ use proto::follow::State as Following;
 use proto::status::Problem;
 
 use crate::kind::Kind;
-use crate::survey::{Member, Survey, backup_of};
+use crate::survey::{Member, Survey, backup_of, is_ca_flag};
 
 /// The share of a quota from which the members' logs warn too.
 const QUOTA_WARNING_PERCENT: u64 = 80;
@@ -39,7 +39,7 @@ impl Findings {
             findings.check_space(member);
             findings.check_backup(survey, member);
             findings.check_following(member);
-            findings.check_certificates(member);
+            findings.check_certificates(survey, member);
             findings.check_password(member);
         }
         findings.check_standbys(survey);
@@ -263,7 +263,7 @@ impl Findings {
         }
     }
 
-    fn check_certificates(&mut self, member: &Member) {
+    fn check_certificates(&mut self, survey: &Survey, member: &Member) {
         for certificate in &member.part.expiring {
             let cause = format!(
                 "the certificate {:?} in --{} is invalid or expires soon; it ends at {}",
@@ -271,11 +271,19 @@ impl Findings {
                 certificate.flag,
                 Timestamp::from_second(certificate.expiry_second).unwrap_or(Timestamp::MAX)
             );
-            let remedy = "Renew it (`raft-kv setup renew`, if setup made it) and replace the file, \
-                          which needs no restart";
+            let remedy = if is_ca_flag(&certificate.flag) {
+                "Replace the CA and its certificates, which needs no restart: see \"Replacing the CA\" \
+                 in docs/certificates.md, or without setup \"Rotation\" in docs/security.md"
+            } else if survey.has_ca_ending_at(certificate.expiry_second) {
+                continue;
+            } else {
+                "Renew it (`raft-kv setup renew`, if setup made it) and replace the file, which needs \
+                 no restart"
+            };
             self.add(Kind::Certificate, Some(member), &cause, remedy);
         }
-        for certificate in &member.part.expiring_clients {
+        let of_clients = member.part.expiring_clients.iter();
+        for certificate in of_clients.filter(|it| !survey.has_ca_ending_at(it.expiry_second)) {
             let cause = format!(
                 "a connected client has the certificate {:?}, which ends at {}",
                 certificate.subject,

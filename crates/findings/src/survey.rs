@@ -74,11 +74,23 @@ impl Survey {
         self.members.iter().find(|it| it.peer.id == self.health.leader).map(|it| &it.part)
     }
 
+    /// Returns whether a CA that is due for replacement ends at this Unix time. A certificate that
+    /// ends with it cannot be renewed before that.
+    pub fn has_ca_ending_at(&self, second: i64) -> bool {
+        let mut all = self.members.iter().flat_map(|it| &it.part.expiring);
+        all.any(|it| is_ca_flag(&it.flag) && it.expiry_second == second)
+    }
+
     /// Returns whether any member that has responded has `--backup-url`.
     pub fn has_backup(&self) -> bool {
         let mut all = self.members.iter().filter_map(|it| backup_of(&it.part));
         all.any(|it| it.state() != proto::backup::State::Off)
     }
+}
+
+/// Returns whether the file of this flag, which is given without dashes, holds CAs.
+pub fn is_ca_flag(flag: &str) -> bool {
+    flag.ends_with("ca-file") || flag.ends_with("cacert")
 }
 
 /// Returns the state of a member's backup, if the member has supplied it.

@@ -47,9 +47,9 @@ pub enum Command {
         #[command(flatten)]
         directory: ClusterDirectory,
     },
-    /// Renew the certificates that expire within 180 days, and put changed settings into the bundles
+    /// Put changed settings into the bundles, and replace certificates that end before their CA
     Renew {
-        /// Renew all certificates
+        /// Replace all certificates and keys
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -75,7 +75,7 @@ pub enum Command {
   raft-kv setup cluster m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3 --backup-url file:///mnt/backup/raft-kv
 
 HOST is an IP address or a DNS name. Clients use port 2379, or that of HOST:PORT, and peers use the
-next port.")]
+next port. A new cluster needs either --backup-url or --no-backup.")]
 pub struct Cluster {
     /// Name and address of each member
     #[arg(required = true, value_name = "NAME=HOST", value_parser = Member::parse)]
@@ -83,7 +83,7 @@ pub struct Cluster {
     /// Archive for the encrypted backup: file:///path or s3://bucket/prefix
     #[arg(long, value_name = "URL")]
     backup_url: Option<String>,
-    /// End the backup of an existing cluster
+    /// Create the cluster without a backup, or end the backup of an existing one
     #[arg(long, conflicts_with = "backup_url")]
     no_backup: bool,
     /// File with the members' `AWS_*` variables, one NAME=value on each line
@@ -151,6 +151,11 @@ fn cluster(options: Cluster) -> Result<String, String> {
             ));
         }
         Some(_) => directory.update(&plan, Renewal::Never)?,
+        None if plan.backup_url.is_none() && !options.no_backup => {
+            return Err("a new cluster needs an archive for its backup; add --backup-url, or \
+                        --no-backup if its data may be lost"
+                .to_owned());
+        }
         None => directory
             .create(plan, primary.as_ref().map_or(Ok(Vec::new()), Primary::shared_files)?)?,
     };
@@ -167,10 +172,9 @@ fn cluster(options: Cluster) -> Result<String, String> {
     report += "\nCopy each bundle to its machine, and run `raft-kv setup install BUNDLE` there as \
                root.\nAdd --new if the cluster has never run.\n\nAll of these files are secret. \
                Store a copy away from the members and the archive:\n  ca.key      signs certificates, including those of root\n";
-    report += match backup_url {
-        Some(_) => "  backup.key  decrypts the backup; nothing can be restored without it\n",
-        None => "\nThis cluster has no backup, because --backup-url is not set.\n",
-    };
+    if backup_url.is_some() {
+        report += "  backup.key  decrypts the backup; nothing can be restored without it\n";
+    }
     Ok(report + &next_steps)
 }
 
@@ -211,7 +215,7 @@ fn add(
 }
 
 fn renew(directory: &ClusterDirectory, force: bool) -> Result<String, String> {
-    let renewal = if force { Renewal::All } else { Renewal::Due };
+    let renewal = if force { Renewal::All } else { Renewal::Shorter };
     Ok(directory.update(&directory.plan()?, renewal)?
         + &pairs::compare_settings(directory)
         + "\nInstall renewed bundles with `raft-kv setup install --force BUNDLE`, and give clients \

@@ -8,7 +8,7 @@ use std::time::UNIX_EPOCH;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use cert_path::Certificate;
-use findings::{Findings, Kind};
+use findings::{Findings, Kind, Survey};
 
 use super::survey::NOTICE_SECONDS_MAX;
 use crate::arguments::SecurityFlags;
@@ -16,8 +16,8 @@ use crate::environment::{self, Environment};
 use crate::moment::local_time;
 
 /// Adds a problem for each certificate in `--cert` that is due for renewal.
-pub(super) fn check(flags: &SecurityFlags, findings: &mut Findings) {
-    for certificate in expiring(flags) {
+pub(super) fn check(flags: &SecurityFlags, survey: &Survey, findings: &mut Findings) {
+    for certificate in expiring(flags).iter().filter(|it| !survey.has_ca_ending_at(it.valid.1)) {
         let cause = format!(
             "the certificate {:?} in this command's --cert ends at {}",
             certificate.subject,

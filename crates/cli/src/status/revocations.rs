@@ -1,14 +1,18 @@
 //! Compares the members' revocation lists with the one in the administrator's folder. All members may
-//! lack a revocation: after a restore, or if the cluster was down during `setup revoke`.
+//! lack a revocation: after a restore, or if the cluster was down during `setup revoke`. The folder
+//! also names the replaced members for which that command has not run.
+
+use std::path::{Path, PathBuf};
 
 use findings::{Findings, Kind, Member, Survey};
 
 use crate::environment::{Environment, REVOKED_FILE};
 
-/// Adds a problem for each member of that folder which lacks a revocation.
+/// Adds a problem for each member of that folder which lacks a revocation, and for each replaced one
+/// that is not revoked.
 pub(super) fn check(survey: &Survey, findings: &mut Findings) {
-    let file = Environment::read().get(REVOKED_FILE).map(std::fs::read_to_string);
-    let Some(Ok(file)) = file else { return };
+    let Some(path) = Environment::read().get(REVOKED_FILE).map(PathBuf::from) else { return };
+    let Ok(file) = std::fs::read_to_string(&path) else { return };
     let mut lines = file.trim_start_matches('\u{feff}').lines();
     let (wanted, urls) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
     // The shell may have read the folder of another cluster.
@@ -25,6 +29,29 @@ pub(super) fn check(survey: &Survey, findings: &mut Findings) {
                           --force`. If the problem stays, restart the member";
             findings.add(Kind::SettingDiffers, Some(member), cause, remedy);
         }
+    }
+    if survey.members.iter().any(|it| is_listed(&it)) {
+        for owner in lines.next().unwrap_or_default().split_terminator(',') {
+            let name = owner.strip_prefix("member-").unwrap_or(owner);
+            let cause =
+                format!("the certificates of the replaced or removed {name} are still valid");
+            findings.add(Kind::UnrevokedMember, None, &cause, &revoking(owner, &path));
+        }
+    }
+}
+
+/// Returns the remedy for an owner of certificates that the file at `path` names.
+fn revoking(owner: &str, path: &Path) -> String {
+    let command = format!("raft-kv setup revoke {owner}");
+    let directory = path.ancestors().nth(2).filter(|it| it.join("cluster.json").exists());
+    match directory.and_then(|it| shlex::try_quote(it.to_str()?).ok()) {
+        Some(directory) => {
+            format!("Once the old machine is no member, run `{command} --dir {directory}`")
+        }
+        None => format!(
+            "Once the old machine is no member, run `{command}` beside the cluster's folder, and copy \
+             its admin folder here again"
+        ),
     }
 }
 

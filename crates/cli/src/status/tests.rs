@@ -66,6 +66,17 @@ fn standby_is_a_problem_once_no_member_has_had_its_report_for_a_minute() {
 }
 
 #[test]
+fn certificates_that_end_with_their_ca_get_only_its_remedy() {
+    let screen = assert_finds(&["certificate"], |it| {
+        let part = &mut it.members[0].part;
+        part.expiring = vec![Default::default(); 2];
+        part.expiring[1].flag = "trusted-ca-file".to_owned();
+        part.expiring_clients.push(Default::default());
+    });
+    assert!(screen.contains("Replacing the CA") && !screen.contains("setup renew"), "{screen}");
+}
+
+#[test]
 fn member_of_an_older_release_is_not_reported_as_healthy() {
     let screen = assert_finds(&["unchecked"], |it| it.members[2].part.is_older = true);
     assert!(screen.contains("Problem: m3: it runs an older release"), "{screen}");

@@ -28,15 +28,19 @@ pub struct Pair {
 }
 
 impl Pair {
-    /// Returns whether the certificate can be parsed, and is valid this many days from now.
-    pub fn is_valid_in(&self, days: i64) -> bool {
-        let Ok(der) = CertificateDer::from_pem_slice(self.certificate.as_bytes()) else {
-            return false;
-        };
-        let Ok((_, parsed)) = parse_x509_certificate(&der) else { return false };
-        let (validity, time) =
-            (parsed.validity(), OffsetDateTime::now_utc() + Duration::days(days));
-        (validity.not_before.to_datetime()..validity.not_after.to_datetime()).contains(&time)
+    /// Returns whether the certificate can be parsed, and is valid now.
+    pub fn is_valid(&self) -> bool {
+        let now = OffsetDateTime::now_utc().unix_timestamp();
+        self.fields().is_some_and(|it| it.check_validity(now).is_ok())
+    }
+
+    /// Returns whether the certificate can be parsed, and ends no earlier than its issuer in this PEM
+    /// text. Other CAs do not count, because clients may not trust them yet.
+    pub fn lasts_as_long_as(&self, ca: &str) -> bool {
+        let Some(own) = self.fields() else { return false };
+        let all = CertificateDer::pem_slice_iter(ca.as_bytes()).flatten();
+        let mut all = all.flat_map(|der| Certificate::parse(&der));
+        all.all(|it| it.subject != own.issuer || it.valid.1 <= own.valid.1)
     }
 
     /// Returns the fields of the certificate, if it can be parsed.
@@ -108,8 +112,8 @@ impl Authority {
         })
     }
 
-    /// Generates a key, and a certificate for it that expires no later than the CA.
-    pub fn issue(&self, subject: &Subject, days: u16) -> Result<Pair, String> {
+    /// Generates a key, and a certificate for it that expires with the CA, or earlier after `days`.
+    pub fn issue(&self, subject: &Subject, days: Option<u16>) -> Result<Pair, String> {
         use ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
         let (name, hosts, usages) = match subject {
             Subject::Member { hosts, .. } => {
@@ -118,8 +122,8 @@ impl Authority {
             Subject::Client { user } => (user.as_str(), Vec::new(), vec![ClientAuth]),
         };
         let mut params = CertificateParams::new(hosts).map_err(failed)?;
-        let not_after = OffsetDateTime::now_utc() + Duration::days(days.into());
-        fill(&mut params, name, not_after.min(self.not_after));
+        let wanted = days.map(|days| OffsetDateTime::now_utc() + Duration::days(days.into()));
+        fill(&mut params, name, wanted.map_or(self.not_after, |it| it.min(self.not_after)));
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = usages;

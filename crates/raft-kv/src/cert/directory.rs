@@ -54,7 +54,7 @@ impl Directory {
         let authority = Authority::load(&ca).map_err(unusable)?;
         let mut pairs = if is_new { vec![(CA.to_owned(), ca)] } else { Vec::new() };
         for (stem, subject) in stems.into_iter().zip(subjects) {
-            pairs.push((stem, authority.issue(subject, days)?));
+            pairs.push((stem, authority.issue(subject, Some(days))?));
         }
         self.write(&pairs).map_err(|error| format!("cannot write to {}: {error}", self.0.display()))
     }

@@ -12,16 +12,16 @@ use whole_files::Part;
 use super::bundle::Bundle;
 use super::files::{self, Files, Readers, cannot_write};
 use super::given_settings::{self, COMMON, COMMON_TEMPLATE};
+use super::issued::{self, Issued};
 use super::plan::Plan;
+use super::programs;
 use super::settings::{self, REVOKED};
-use super::{issued, programs};
-use crate::cert::{Authority, DAYS, Pair, Subject, revocation_list};
+use crate::cert::{Authority, Pair, Subject, revocation_list};
 
 const PLAN: &str = "cluster.json";
-/// The file in the administrator's folder from which `status` knows the revocations, and the members
-/// that must have them.
+/// The file in the administrator's folder from which `status` knows the revocations, the members that
+/// must have them, and the replaced members whose certificates are not revoked yet.
 const SUMMARY: &str = "revoked.txt";
-const RENEWAL_DAYS: i64 = 180;
 
 /// The directory of one cluster. All files are computed before the first one is written.
 #[derive(Debug, clap::Args)]
@@ -35,7 +35,8 @@ pub struct ClusterDirectory {
 #[derive(Clone, Copy)]
 pub enum Renewal<'a> {
     Never,
-    Due,
+    /// The certificates that end before their CA.
+    Shorter,
     All,
     /// The certificates of this member, whose new machine must not share the key of a lost one.
     NewMember(&'a str),
@@ -232,19 +233,20 @@ impl ClusterDirectory {
             given_settings::check_in_pair(&given)
                 .map_err(|why| format!("{} {why}", path.display()))?;
         }
-        all.push((
-            folder_of("root").join(SUMMARY),
-            format!("{}\n{}\n", lists.summary(), plan.endpoints()),
-        ));
+        let retired = issued::retired(self, plan, renewal)?;
+        all.extend(summaries(plan, &lists, &retired));
         all.extend([(REVOKED.into(), revoked.clone()), (COMMON.into(), given)]);
         for user in self.names("app-", "") {
             all.extend(self.client_files(plan, &user, renewal)?);
         }
         for member in &plan.members {
             let name = PathBuf::from(format!("{}.bundle", member.name));
-            let is_new = matches!(renewal, Renewal::NewMember(name) if name == member.name);
+            let is_retired = |pair: &Pair| {
+                pair.fields().is_some_and(|own| retired.iter().any(|it| it.1 == own.serial))
+            };
+            let present = self.bundle(&name, plan)?;
             let present =
-                self.bundle(&name, plan)?.filter(|it| it.member.host == member.host && !is_new);
+                present.filter(|it| it.member.host == member.host && !is_retired(&it.pair));
             let follower = present.as_ref().and_then(|it| it.follower.clone());
             let follows = follower.is_some() || !plan.partners.is_empty();
             let pair =
@@ -308,13 +310,14 @@ impl ClusterDirectory {
         subject: &Subject,
         renewal: Renewal<'_>,
     ) -> Result<Pair, String> {
+        let ca = self.ca()?;
         let is_kept = |pair: &Pair| match renewal {
             Renewal::Never | Renewal::NewMember(_) => true,
-            Renewal::Due => pair.is_valid_in(RENEWAL_DAYS),
+            Renewal::Shorter => pair.lasts_as_long_as(&ca),
             Renewal::All => false,
         };
         if let Some(pair) = present.filter(is_kept) {
-            if !pair.is_trusted_by(&self.ca()?) {
+            if !pair.is_trusted_by(&ca) {
                 return Err(format!(
                     "no CA in {} has signed the certificate {}; add the previous CA to that file, \
                      and keep it until the certificates of `raft-kv setup renew --force` are in use",
@@ -324,17 +327,21 @@ impl ClusterDirectory {
             }
             return Ok(pair);
         }
-        let ca = Pair { certificate: self.ca()?, key: files::read(&self.dir.join("ca.key"))? };
-        let pair = Authority::load(&ca)?.issue(subject, DAYS)?;
-        if !pair.is_valid_in(RENEWAL_DAYS) {
-            cli::print_error(format_args!(
-                "Warning: the certificate {} expires with the CA, within {RENEWAL_DAYS} days; \
-                 renew ca.crt as docs/certificates.md describes.",
-                subject.file_stem()
-            ));
-        }
-        Ok(pair)
+        let ca = Pair { certificate: ca, key: files::read(&self.dir.join("ca.key"))? };
+        Authority::load(&ca)?.issue(subject, None)
     }
+}
+
+/// Returns the administrator's [`SUMMARY`], and the record of the `retired` certificates.
+fn summaries(plan: &Plan, lists: &Revocations, retired: &Issued) -> Files {
+    let unrevoked = retired.iter().filter(|it| !lists.has(&it.1)).map(|it| it.0.to_string());
+    let unrevoked = Vec::from_iter(BTreeSet::from_iter(unrevoked)).join(",");
+    let summary = format!("{}\n{}\n{unrevoked}\n", lists.summary(), plan.endpoints());
+    let mut all = vec![(folder_of("root").join(SUMMARY), summary)];
+    if !retired.is_empty() {
+        all.push((issued::RETIRED.into(), issued::encode(retired)));
+    }
+    all
 }
 
 /// Returns the name of the folder with a user's credentials.

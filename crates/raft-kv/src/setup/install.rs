@@ -206,9 +206,9 @@ impl Installation<'_> {
         given_settings::check_overrides(&self.overrides, self.bundle.has_revocations())
             .map_err(|why| format!("{} {why}", self.machine.overrides.display()))?;
         self.check_revocations()?;
-        if !self.bundle.pair.is_valid_in(0) {
+        if !self.bundle.pair.is_valid() {
             return Err("the bundle's certificate is not valid now; check this machine's clock, \
-                        or run `raft-kv setup renew`"
+                        or run `raft-kv setup renew --force`"
                 .to_owned());
         }
         Ok(token.is_some())

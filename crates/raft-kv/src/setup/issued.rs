@@ -5,12 +5,15 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use super::bundle::Bundle;
-use super::cluster_directory::ClusterDirectory;
+use super::cluster_directory::{ClusterDirectory, Renewal};
 use super::files;
+use super::plan::{Plan, name_of};
 use crate::cert::Pair;
 
 /// Has a line for each certificate that the directory has had.
 const RECORD: &str = "issued.txt";
+/// Has those lines for the machines that were replaced or removed.
+pub const RETIRED: &str = "retired.txt";
 /// Has the CAs of a lost directory, whose record is lost too.
 pub const LOST_CA: &str = "lost-ca.crt";
 
@@ -84,23 +87,49 @@ fn in_files(directory: &ClusterDirectory, with_copies: bool) -> Result<Issued, S
 
 /// Returns those and all earlier ones.
 pub fn all(directory: &ClusterDirectory) -> Result<Issued, String> {
-    let (path, mut all) = (directory.dir.join(RECORD), in_files(directory, true)?);
-    for line in
-        files::read_if_present(&path)?.unwrap_or_default().lines().filter(|it| !it.is_empty())
-    {
-        let corrupt = || format!("{} is corrupt; put your stored copy back", path.display());
-        all.insert(parse(line).ok_or_else(corrupt)?);
+    Ok(&in_files(directory, true)? | &read(directory, RECORD)?)
+}
+
+/// Returns the certificates of the machines that are no members once the directory has this plan.
+/// They are recorded, because a later member may have the same name.
+pub fn retired(
+    directory: &ClusterDirectory,
+    plan: &Plan,
+    renewal: Renewal<'_>,
+) -> Result<Issued, String> {
+    let before = if directory.exists() { directory.plan()?.members } else { Vec::new() };
+    let mut names = BTreeSet::new();
+    for member in &before {
+        names.insert(member.name.as_str());
+        names.extend(member.replaces.iter().map(|entry| name_of(entry)));
     }
-    Ok(all)
+    names.retain(|name| plan.members.iter().all(|it| it.name != *name));
+    if let Renewal::NewMember(name) = renewal {
+        names.insert(name);
+    }
+    let mut retired = all(directory)?;
+    retired.retain(|it| matches!(&it.0, Owner::Member(name) if names.contains(name.as_str())));
+    Ok(&retired | &read(directory, RETIRED)?)
 }
 
 /// Records the present certificates.
 pub fn record(directory: &ClusterDirectory) -> Result<(), String> {
-    let line = |(owner, serial): (Owner, Vec<u8>)| {
+    directory.write(vec![(RECORD.into(), encode(&all(directory)?))]).map(drop)
+}
+
+/// Returns the text of a record.
+pub fn encode(issued: &Issued) -> String {
+    let line = |(owner, serial): &(Owner, Vec<u8>)| {
         format!("{owner} {}\n", String::from_iter(serial.iter().map(|byte| format!("{byte:02X}"))))
     };
-    let text = all(directory)?.into_iter().map(line).collect();
-    directory.write(vec![(RECORD.into(), text)]).map(drop)
+    issued.iter().map(line).collect()
+}
+
+fn read(directory: &ClusterDirectory, name: &str) -> Result<Issued, String> {
+    let path = directory.dir.join(name);
+    let text = files::read_if_present(&path)?.unwrap_or_default();
+    let lines = text.lines().filter(|it| !it.is_empty()).map(parse).collect::<Option<_>>();
+    lines.ok_or_else(|| format!("{} is corrupt; put your stored copy back", path.display()))
 }
 
 fn parse(line: &str) -> Option<(Owner, Vec<u8>)> {

@@ -277,7 +277,7 @@ impl Member {
 }
 
 /// Returns the name in a [`Member::entry`].
-fn name_of(entry: &str) -> &str {
+pub fn name_of(entry: &str) -> &str {
     entry.split_once('=').map_or(entry, |(name, _)| name)
 }
 

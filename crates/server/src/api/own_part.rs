@@ -57,8 +57,10 @@ impl Shared {
         (part.coverage, part.following) = (Some(self.coverage()), Some(self.follow_status()));
         (part.space, part.settings) = (Some(space), self.common_settings());
         let certificates = self.setup.keys.certificates().into_iter();
-        part.expiring = certificates.filter(|it| needs_renewal(&it.1)).map(certificate).collect();
-        let of_clients = self.setup.keys.of_clients().into_iter().filter(needs_renewal);
+        part.expiring =
+            certificates.filter(|it| needs_renewal(it.0, &it.1)).map(certificate).collect();
+        let of_clients =
+            self.setup.keys.of_clients().into_iter().filter(|it| needs_renewal("", it));
         part.expiring_clients = of_clients.map(|it| certificate(("", it))).collect();
         // The clients of etcd get new certificates during their move.
         if self.follower.link().responding().is_some_and(|it| it.kind != follow::Kind::Etcd) {

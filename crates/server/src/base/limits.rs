@@ -581,6 +581,8 @@ pub const KEY_FILE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub const KEY_FILE_BYTES_MAX: u64 = 16 << 20;
 /// Time before a certificate's expiry from which the log warns, at most a fifth of its lifetime.
 pub const CERTIFICATE_WARNING_TIME: Duration = Duration::from_secs(30 * 24 * 3600);
+/// The same for a CA, whose replacement involves every member and client.
+pub const CA_WARNING_TIME: Duration = Duration::from_secs(365 * 24 * 3600);
 /// The lifetime from which the expiry of a connected client's certificate is announced. Tools that
 /// renew certificates issue them for 90 days or less.
 pub const CLIENT_CERTIFICATE_LIFETIME_MIN: Duration = Duration::from_secs(100 * 24 * 3600);

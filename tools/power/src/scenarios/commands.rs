@@ -126,7 +126,7 @@ fn start_source(site: &mut Site<'_>) -> Result<(History, Member)> {
 
 /// Runs those commands of an installation that have not exited with 0.
 fn install(site: &Site<'_>) -> Result {
-    let cluster = format!("setup cluster m0={} --dir disk0/admin", address(0));
+    let cluster = format!("setup cluster m0={} --no-backup --dir disk0/admin", address(0));
     let steps = (1..).zip([cluster, format!("{INSTALL} --new")]);
     let done = site.promised(Promise::Commands) as usize;
     steps.skip(done).try_for_each(|(nth, words)| command(site, &words, nth))

@@ -1,6 +1,7 @@
 //! `raft-kv setup` on loopback, without systemd. `tests/packages/story.sh` covers the service.
 
 mod later_years;
+mod lifetimes;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -103,7 +104,11 @@ fn installed_cluster_authenticates_from_its_start_grows_and_is_restored() {
     site.wait_for("m1");
     site.wait_for("m2");
     assert_prints(&site.client("m1/etc/raft-kv/member", "get a"), false, &["permission denied"]);
-    site.setup(&format!("cluster {m1} {} --dir other", member("m9")), true, "m9.bundle");
+    site.setup(
+        &format!("cluster {m1} {} --dir other --no-backup", member("m9")),
+        true,
+        "m9.bundle",
+    );
     site.setup("install other/m9.bundle --root m9 --new", false, "belongs to another cluster");
 
     site.setup("app shop", true, "app-shop/client.crt");
@@ -147,7 +152,11 @@ fn installed_cluster_authenticates_from_its_start_grows_and_is_restored() {
 #[test]
 fn reinstalled_founder_is_refused_beside_a_survivor_without_quorum() {
     let site = Site::new();
-    site.setup(&format!("cluster {} {}", member("m1"), member("m2")), true, "m1.bundle");
+    site.setup(
+        &format!("cluster {} {} --no-backup", member("m1"), member("m2")),
+        true,
+        "m1.bundle",
+    );
     site.install("m1", "--new", true, "founds");
     site.install("m2", "--new", true, "founds");
     let (_survivor, lost) = (site.start("m1"), site.start("m2"));
@@ -161,7 +170,7 @@ fn reinstalled_founder_is_refused_beside_a_survivor_without_quorum() {
 #[test]
 fn first_bundle_of_a_grown_cluster_founds_nothing_on_a_reinstalled_machine() {
     let site = Site::new();
-    site.setup(&format!("cluster {}", member("m1")), true, "m1.bundle");
+    site.setup(&format!("cluster {} --no-backup", member("m1")), true, "m1.bundle");
     fs::copy(site.path("raft-kv-cluster/m1.bundle"), site.path("first.bundle")).unwrap();
     site.setup(&format!("member {}", member("m2")), true, "m2.bundle");
     site.setup("install first.bundle --root m1", false, "no cluster to join");
@@ -172,7 +181,7 @@ fn first_bundle_of_a_grown_cluster_founds_nothing_on_a_reinstalled_machine() {
 #[test]
 fn first_bundle_with_new_is_refused_while_a_later_member_runs() {
     let site = Site::new();
-    site.setup(&format!("cluster {}", member("m1")), true, "m1.bundle");
+    site.setup(&format!("cluster {} --no-backup", member("m1")), true, "m1.bundle");
     fs::copy(site.path("raft-kv-cluster/m1.bundle"), site.path("first.bundle")).unwrap();
     site.install("m1", "--new", true, "founds");
     let founder = site.start("m1");
@@ -189,7 +198,7 @@ fn first_bundle_with_new_is_refused_while_a_later_member_runs() {
 #[tokio::test]
 async fn reinstalled_majority_serves_nothing_while_a_founder_may_have_data() {
     let (site, names, admin) = (Site::new(), ["m1", "m2", "m3"], "raft-kv-cluster/admin");
-    site.setup(&format!("cluster {}", names.map(member).join(" ")), true, "m1.bundle");
+    site.setup(&format!("cluster {} --no-backup", names.map(member).join(" ")), true, "m1.bundle");
     for name in names {
         site.install(name, "--new", true, "founds");
     }
@@ -222,8 +231,8 @@ async fn reinstalled_majority_serves_nothing_while_a_founder_may_have_data() {
 #[test]
 fn repeated_steps_change_nothing_and_renewed_bundles_need_force() {
     let (site, key) = (Site::new(), "m1/etc/raft-kv/member/member.key");
-    let cluster = format!("cluster {}", member("m1"));
-    site.setup(&cluster, true, "has no backup");
+    let cluster = format!("cluster {} --no-backup", member("m1"));
+    site.setup(&cluster, true, "m1.bundle");
     let bundle = site.read("raft-kv-cluster/m1.bundle");
     for secret in ["raft-kv-cluster/ca.key", "raft-kv-cluster/admin/client.key"] {
         assert!(!bundle.contains(site.read(secret).lines().nth(2).unwrap()), "{secret}");
@@ -251,7 +260,7 @@ fn repeated_steps_change_nothing_and_renewed_bundles_need_force() {
 fn key_and_certificate_match_whichever_rename_an_installation_is_killed_at() {
     let site = Site::new();
     let pair = || ["key", "crt"].map(|it| site.read(&format!("m1/etc/raft-kv/member/member.{it}")));
-    site.setup(&format!("cluster {}", member("m1")), true, "m1.bundle");
+    site.setup(&format!("cluster {} --no-backup", member("m1")), true, "m1.bundle");
     site.install("m1", "--new", true, "founds");
     for nth in 1.. {
         let old = pair();
@@ -297,8 +306,8 @@ fn edited_files_that_would_lose_a_key_or_tls_are_refused() {
 #[test]
 fn previous_ca_is_dropped_only_after_its_certificates_are_renewed() {
     let (site, m1) = (Site::new(), member("m1"));
-    site.setup(&format!("cluster {m1}"), true, "m1.bundle");
-    site.setup(&format!("cluster {m1} --dir next"), true, "m1.bundle");
+    site.setup(&format!("cluster {m1} --no-backup"), true, "m1.bundle");
+    site.setup(&format!("cluster {m1} --dir next --no-backup"), true, "m1.bundle");
     let (old, new) = (site.read("raft-kv-cluster/ca.crt"), site.read("next/ca.crt"));
     let trust = |text: &str| fs::write(site.path("raft-kv-cluster/ca.crt"), text).unwrap();
     fs::copy(site.path("next/ca.key"), site.path("raft-kv-cluster/ca.key")).unwrap();
@@ -318,14 +327,21 @@ fn wrong_arguments_and_bundles_are_refused_without_changes() {
     site.setup("cluster m1=127.0.0.1 m2=127.0.0.1", false, "the same address");
     site.setup(&format!("cluster {m1} --backup-url /mnt"), false, "invalid backup URL");
     site.setup("cluster m1=10.0.0.1 m2=fd00::2", false, "only IPv4 or only IPv6");
+    for flags in ["", " --force"] {
+        site.setup(&format!("cluster {m1}{flags}"), false, "add --backup-url, or --no-backup");
+    }
     site.setup("renew", false, "set --dir");
     assert_eq!(fs::read_dir(site.0.path()).unwrap().count(), 0);
     fs::write(site.path("aws"), "AWS_ACCESS_KEY_ID=a # old\n").unwrap();
     let backup = "--backup-url file:///mnt/a --backup-credentials aws";
     site.setup(&format!("cluster {m1} {backup}"), false, "no comment after");
 
-    site.setup(&format!("cluster {m1}"), true, "m1.bundle");
+    site.setup(&format!("cluster {m1} --no-backup"), true, "m1.bundle");
     site.setup(&format!("cluster {m1} --backup-url file:///mnt/a"), false, "add --force");
+    let standby = "cluster s1=127.0.0.2 --dir standby --standby-of raft-kv-cluster";
+    site.setup(standby, false, "add --backup-url, or --no-backup");
+    assert!(!site.path("standby").exists());
+    site.setup(&format!("cluster {m1}"), true, "is up to date");
     site.setup("member m2=127.0.0.2 --replace m9", false, "must name one of m1");
     site.setup("app root", false, "administrator");
     site.setup("app raft-kv-member", false, "reserved");
@@ -335,7 +351,7 @@ fn wrong_arguments_and_bundles_are_refused_without_changes() {
     assert!(!site.path("m1").exists());
 
     site.install("m1", "--new", true, "founds");
-    site.setup(&format!("cluster {m1} --dir other"), true, "m1.bundle");
+    site.setup(&format!("cluster {m1} --dir other --no-backup"), true, "m1.bundle");
     site.setup("install other/m1.bundle --root m1 --force", false, "belongs to another cluster");
     fs::remove_dir_all(site.path("m1/etc")).unwrap();
     site.setup("install other/m1.bundle --root m1 --force", false, "data of another cluster");

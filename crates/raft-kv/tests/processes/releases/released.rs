@@ -85,7 +85,7 @@ fn setup_folders_of_0_4_0_keep_all_but_the_renewed_certificates() {
     let (recorded, copy) = (fixture("0.4.0/setup"), tempfile::tempdir().unwrap());
     copy_tree(&recorded, copy.path());
     for (folder, bundle) in [("raft-kv-cluster", "m1.bundle"), ("raft-kv-standby", "m11.bundle")] {
-        raft_kv("setup renew --force --dir").arg(copy.path().join(folder)).succeeds();
+        raft_kv("setup renew --dir").arg(copy.path().join(folder)).succeeds();
         let both = |name: &str| {
             [&*recorded, copy.path()]
                 .map(|it| fs::read_to_string(it.join(folder).join(name)).unwrap())

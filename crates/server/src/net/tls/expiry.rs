@@ -1,7 +1,9 @@
 //! Warnings about certificates that expire.
 
 use crate::base::key_files::{Files, FromFiles, pem};
-use crate::base::limits::{CERTIFICATE_WARNING_INTERVAL, CERTIFICATE_WARNING_TIME};
+use crate::base::limits::{
+    CA_WARNING_TIME, CERTIFICATE_WARNING_INTERVAL, CERTIFICATE_WARNING_TIME,
+};
 use cert_path::{Certificate, date};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use std::path::PathBuf;
@@ -47,7 +49,7 @@ impl Expiring {
             let Certificate { subject, valid: (_, until), .. } = certificate;
             match certificate.check_validity(now) {
                 Err(why) => warn!("--{flag}: {why}"),
-                Ok(()) if !needs_renewal(certificate) => continue,
+                Ok(()) if !needs_renewal(flag, certificate) => continue,
                 Ok(()) => warn!(
                     "--{flag}: the certificate {subject:?} expires at {}; replace the file, which \
                      needs no restart",
@@ -60,11 +62,14 @@ impl Expiring {
     }
 }
 
-/// Returns whether a certificate is invalid now, or about to expire.
-pub fn needs_renewal(certificate: &Certificate) -> bool {
+/// Returns whether a certificate in the file of a flag is invalid now, or about to expire. A
+/// client's has no flag.
+pub fn needs_renewal(flag: &str, certificate: &Certificate) -> bool {
     let ((from, until), now) = (certificate.valid, UnixTime::now().as_secs().cast_signed());
+    let longest =
+        if findings::is_ca_flag(flag) { CA_WARNING_TIME } else { CERTIFICATE_WARNING_TIME };
     // Tools that renew certificates do so with a third of the lifetime left.
-    let notice = ((until - from) / 5).min(CERTIFICATE_WARNING_TIME.as_secs().cast_signed());
+    let notice = ((until - from) / 5).min(longest.as_secs().cast_signed());
     now < from || until - now <= notice
 }
 

@@ -13,15 +13,15 @@ use crate::support::cluster::{Cluster, Kind};
 use crate::support::command::{BINARY, Run as _, assert_prints, isolated, raft_kv};
 use crate::support::store::until;
 
-const ADMIN: &str = "raft-kv-cluster/admin";
-const SHOP: &str = "raft-kv-cluster/app-shop";
+pub(super) const ADMIN: &str = "raft-kv-cluster/admin";
+pub(super) const SHOP: &str = "raft-kv-cluster/app-shop";
 const REJECTED: &str = "rejected the client certificate";
 
 impl Site {
     /// Founds a cluster of one member, with the application `shop`.
-    fn with_shop() -> (Site, Process) {
+    pub(super) fn with_shop() -> (Site, Process) {
         let site = Site::new();
-        site.setup(&format!("cluster {}", member("m1")), true, "m1.bundle");
+        site.setup(&format!("cluster {} --no-backup", member("m1")), true, "m1.bundle");
         site.install("m1", "--new", true, "founds");
         let m1 = site.start("m1");
         site.setup("app shop", true, "app-shop");
@@ -29,11 +29,11 @@ impl Site {
     }
 
     #[track_caller]
-    fn prints(&self, folder: &str, words: &str, succeeds: bool, text: &str) {
+    pub(super) fn prints(&self, folder: &str, words: &str, succeeds: bool, text: &str) {
         assert_prints(&self.client(folder, words), succeeds, &[text]);
     }
 
-    fn until_prints(&self, folder: &str, words: &str, succeeds: bool, text: &str) {
+    pub(super) fn until_prints(&self, folder: &str, words: &str, succeeds: bool, text: &str) {
         let is_printed = async || {
             let output = self.client_within("3s", folder, words);
             let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
@@ -42,7 +42,7 @@ impl Site {
         block_on(async { _ = until(&format!("`{words}` prints {text}"), is_printed).await });
     }
 
-    fn copy(&self, from: &str, to: &str) {
+    pub(super) fn copy(&self, from: &str, to: &str) {
         isolated("cp").args(["-rL", from, to]).current_dir(self.0.path()).succeeds();
     }
 
@@ -98,7 +98,7 @@ fn authentication_outlasts_auth_disable_while_following_etcd() {
     {
         at_etcd(words);
     }
-    site.setup(&format!("cluster {}", member("m1")), true, "m1.bundle");
+    site.setup(&format!("cluster {} --no-backup", member("m1")), true, "m1.bundle");
     fs::write(site.path("password"), "pw").unwrap();
     let login = format!(
         "ETCD_FOLLOW_USER=root\nETCD_FOLLOW_PASSWORD_FILE={}\n",
@@ -125,7 +125,7 @@ fn authentication_outlasts_auth_disable_while_following_etcd() {
 fn snapshot_without_authentication_gets_the_first_users() {
     let (site, (_source, url)) = (Site::new(), open_source());
     raft_kv(&format!("--endpoints={url} snapshot save")).arg(site.path("etcd.db")).succeeds();
-    site.setup(&format!("cluster {}", member("m1")), true, "m1.bundle");
+    site.setup(&format!("cluster {} --no-backup", member("m1")), true, "m1.bundle");
     site.install("m1", "--snapshot missing.db", false, "cannot read");
     site.install("m1", "--snapshot etcd.db", true, "the users of a new one");
     let m1 = site.start("m1");
@@ -148,7 +148,7 @@ fn standby_serves_the_applications_of_its_primary_and_refuses_its_revoked_ones()
     let (site, m1) = Site::with_shop();
     site.setup("app cart", true, "app-cart");
     site.copy("raft-kv-cluster/app-cart", "leaked");
-    let standby = format!("cluster {} --standby-of raft-kv-cluster", member("s1"));
+    let standby = format!("cluster {} --standby-of raft-kv-cluster --no-backup", member("s1"));
     site.setup(&format!("{standby} --dir standby --shared-name localhost"), true, "follow start");
     site.setup(&format!("{standby} --dir standby"), true, "is up to date");
     site.setup("revoke cart", false, "the cluster of raft-kv-cluster/../standby may still accept");
@@ -188,7 +188,7 @@ fn standby_serves_the_applications_of_its_primary_and_refuses_its_revoked_ones()
 #[test]
 fn standby_with_a_ca_of_its_own_fails_its_status_until_the_two_are_joined() {
     let (site, _m1) = Site::with_shop();
-    let standby = format!("cluster {} --dir standby", member("s1"));
+    let standby = format!("cluster {} --dir standby --no-backup", member("s1"));
     site.setup(&standby, true, "s1.bundle");
     let files = [("CACERT", "ca.crt"), ("CERT", "client.crt"), ("KEY", "client.key")];
     let line =
@@ -332,9 +332,12 @@ fn rebuilt_folder_administers_the_running_cluster() {
 #[test]
 fn shared_name_and_revocation_reach_all_standbys() {
     let (site, m1) = (Site::new(), member("m1"));
-    site.setup(&format!("cluster {m1}"), true, "m1.bundle");
+    site.setup(&format!("cluster {m1} --no-backup"), true, "m1.bundle");
     for name in ["b", "c"] {
-        let standby = format!("cluster {} --dir {name} --standby-of raft-kv-cluster", member(name));
+        let standby = format!(
+            "cluster {} --dir {name} --standby-of raft-kv-cluster --no-backup",
+            member(name)
+        );
         site.setup(&standby, true, "follow start");
     }
     site.setup(&format!("cluster {m1} --shared-name db.example.com --force"), true, "c/c.bundle");
@@ -351,11 +354,12 @@ fn shared_name_and_revocation_reach_all_standbys() {
 fn standby_with_another_shared_name_keeps_that_of_its_primary() {
     let site = Site::new();
     site.setup(
-        &format!("cluster {} --shared-name db.example.com", member("m1")),
+        &format!("cluster {} --shared-name db.example.com --no-backup", member("m1")),
         true,
         "m1.bundle",
     );
-    let flags = "--dir standby --standby-of raft-kv-cluster --shared-name dr.example.com";
+    let flags =
+        "--dir standby --standby-of raft-kv-cluster --shared-name dr.example.com --no-backup";
     let standby = format!("cluster {} {flags}", member("s1"));
     site.setup(&standby, true, "s1.bundle");
     site.setup(&standby, true, "is up to date");
@@ -381,7 +385,7 @@ fn backup_ends_only_on_request() {
 #[test]
 fn each_replacement_at_the_same_address_gets_a_new_key() {
     let (site, m2) = (Site::new(), member("m2"));
-    site.setup(&format!("cluster {m2} {}", member("m1")), true, "m2.bundle");
+    site.setup(&format!("cluster {m2} {} --no-backup", member("m1")), true, "m2.bundle");
     for count in 2..=3 {
         site.setup(&format!("member {m2} --replace m2"), true, "m2.bundle");
         let issued = site.read("raft-kv-cluster/issued.txt");
