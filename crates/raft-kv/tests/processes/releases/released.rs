@@ -36,6 +36,12 @@ fn data_directory_of_dc088a5_keeps_its_contents() {
     block_on(open_write_and_restart("dc088a5"));
 }
 
+/// That release had no limits of cost, so its log may hold commands that feature levels 2 to 8 refuse.
+#[test]
+fn costly_commands_in_the_log_of_dc088a5_keep_their_effect() {
+    block_on(open_write_and_restart("dc088a5-costly"));
+}
+
 #[test]
 fn data_directory_of_fc0957e_keeps_its_contents() {
     block_on(open_write_and_restart("fc0957e"));
