@@ -251,10 +251,17 @@ impl Disk for FileDisk {
     type Lock = (File, Option<File>);
 
     fn lock(&self) -> io::Result<Self::Lock> {
-        // Operators remove lock files that look stale, so the directory is locked too. That counts
-        // only without the file, because other programs lock directories for their own purposes.
+        // Operators remove or replace lock files that look stale, so the directory is locked too, in
+        // shared mode. Other programs lock directories exclusively for their own purposes, as
+        // release 0.4.0 does, so such a lock counts only without the file.
         let (directory, path) = (File::open(self.path())?, self.file_path(LOCK_NAME)?);
-        if matches!(directory.try_lock(), Err(TryLockError::WouldBlock)) && !path.exists() {
+        let is_held = |locked| matches!(locked, Err(TryLockError::WouldBlock));
+        let is_in_use = match is_held(directory.try_lock_shared()) {
+            true => !path.exists(),
+            // Only an exclusive lock shows the other holders of a shared one.
+            false => is_held(directory.try_lock()) || is_held(directory.try_lock_shared()),
+        };
+        if is_in_use {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         let writes = !self.directory.read_only;

@@ -200,3 +200,19 @@ fn probe_writes_although_the_lock_file_was_removed() {
         assert!(directory.metadata().unwrap().modified().unwrap() > std::time::UNIX_EPOCH);
     });
 }
+
+#[test]
+fn directory_stays_locked_when_its_lock_file_is_replaced() {
+    with_each_disk(|disk| {
+        let lock = || wal::Disk::lock(&wal::FileDisk::open(disk.path()).unwrap());
+        let (held, path) = (lock().unwrap(), disk.path().join("LOCK"));
+        std::fs::remove_file(&path).unwrap();
+        std::fs::write(&path, "").unwrap();
+        assert_eq!(lock().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+        drop(held);
+
+        let of_other_program = std::fs::File::open(disk.path()).unwrap();
+        of_other_program.lock().unwrap();
+        lock().unwrap();
+    });
+}
