@@ -236,6 +236,10 @@ impl Checkpoints {
         }
         self.resume_cut(context, outbox);
         self.reclaim(context, disk, outbox);
+        // An idle member writes no further checkpoint, which would release the files too.
+        if self.writing.is_idle() && self.retention.has_needless_pin(context.now) {
+            outbox.checkpoints.push(CheckpointWork::Unpin(self.retention.pinned(context.now)));
+        }
         let is_urgent = self.repair.is_waiting()
             || self.writing.has_queued()
             || self.unwritten.is_urgent(&context.state)

@@ -23,6 +23,8 @@ pub(super) struct Retention {
     backlog: VecDeque<(Index, u64)>,
     log_bytes: u64,
     holds: BTreeMap<NodeId, Hold>,
+    /// The checkpoints whose files the checkpoint thread was last told to keep.
+    pins: Vec<Index>,
     /// The entry after which the backup archive needs the log, if it is kept for that.
     pub(super) archived: Option<Index>,
 }
@@ -45,6 +47,7 @@ impl Retention {
             backlog: recent.map(|_| (Index(0), 0)).into_iter().collect(),
             log_bytes: 0,
             holds: BTreeMap::new(),
+            pins: Vec::new(),
             archived: None,
         }
     }
@@ -85,10 +88,20 @@ impl Retention {
         self.hold(peer, held.map_or(offered, |hold| hold.after), until);
     }
 
-    /// Returns the checkpoints whose data files peers still need.
-    pub(super) fn pinned(&self, now: u64) -> Vec<Index> {
-        let held = self.holds.values().filter(|hold| hold.until > now).map(|hold| hold.after);
-        held.filter(|index| self.recent.contains(index)).collect()
+    /// Returns the checkpoints whose data files peers still need, for the checkpoint thread.
+    pub(super) fn pinned(&mut self, now: u64) -> Vec<Index> {
+        self.pins = self.needed(now).collect();
+        self.pins.clone()
+    }
+
+    /// Returns whether that thread keeps files that no peer needs any more.
+    pub(super) fn has_needless_pin(&self, now: u64) -> bool {
+        self.pins.iter().any(|pin| self.needed(now).all(|index| index != *pin))
+    }
+
+    fn needed(&self, now: u64) -> impl Iterator<Item = Index> {
+        let held = self.holds.values().filter(move |hold| hold.until > now).map(|hold| hold.after);
+        held.filter(|index| self.recent.contains(index))
     }
 
     /// Returns whether a peer is catching up.

@@ -32,6 +32,8 @@ pub enum CheckpointWork {
     Trim,
     /// Removes the data files that only views have needed.
     Tidy,
+    /// Removes the data files that were kept only for peers, except those of these checkpoints.
+    Unpin(Vec<Index>),
     /// Begins to receive the checkpoint of another member after this entry. Its state will share memory with
     /// this member's own store.
     Receive(Index, store::View),

@@ -63,6 +63,29 @@ fn a_member_that_was_away_goes_on_from_a_checkpoint_of_the_others() {
     assert_eq!(cluster.contents(leader), cluster.contents(away));
 }
 
+#[test]
+fn idle_leader_frees_the_files_that_it_kept_for_a_peer() {
+    let (mut cluster, leader, away) = with_one_far_behind();
+    let files = |cluster: &Cluster| -> (Vec<String>, Vec<String>) {
+        let names = cluster.slots[&leader].disk.names().unwrap();
+        names.into_iter().partition(|name| name.ends_with(".data"))
+    };
+    // The peer asks for a checkpoint, and goes away again while further ones are written.
+    cluster.loses = |message| matches!(message, PeerMessage::Chunk(_));
+    cluster.tick(200);
+    cluster.isolate(away);
+    write(&mut cluster, 50);
+    cluster.propose(leader, compact(cluster.contents(leader).0, true));
+    cluster.tick(2);
+    write(&mut cluster, 20);
+    let (with_pins, others) = files(&cluster);
+    cluster.tick(200);
+    let (without_pins, others_later) = files(&cluster);
+    assert_eq!(others, others_later, "no further checkpoint was written");
+    assert!(without_pins.len() < with_pins.len(), "{with_pins:?}");
+    assert!(inspect(&cluster.slots[&leader].disk).0);
+}
+
 /// Returns a cluster, its leader, and a follower that is back and needs a checkpoint.
 fn with_one_far_behind() -> (Cluster, NodeId, NodeId) {
     let (mut cluster, leader) = Cluster::led(3, 6);

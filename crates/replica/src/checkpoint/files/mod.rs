@@ -256,6 +256,10 @@ impl<D: Disk> CheckpointFiles<D> {
                 let _ = self.remove_unneeded(pace);
                 return Ok(None);
             }
+            CheckpointWork::Unpin(pinned) => {
+                self.pin(&pinned);
+                return self.carry_out(CheckpointWork::Tidy, pace);
+            }
             CheckpointWork::Repair(state, _, files) => {
                 self.write(state, (Purpose::Repair, &files), pace)
             }
