@@ -1,6 +1,5 @@
 //! The command `snapshot save`.
 
-use crate::stdio::print_error;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -14,7 +13,9 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use whole_files::Part;
 
 use crate::arguments::Global;
+use crate::current_member;
 use crate::failure::Failure;
+use crate::observers::{Shared, require_one_cluster};
 use crate::progress::Progress;
 use crate::session::Session;
 use crate::signals::Signals;
@@ -24,63 +25,93 @@ use crate::signals::Signals;
 const FIRST_PART_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum number of blobs between the network and the disk. Each has 32 KiB.
 const QUEUED_BLOBS_MAX: usize = 256;
-/// The time for listing the quotas and rates.
-const LISTS_TIMEOUT: Duration = Duration::from_secs(2);
 /// A database is a multiple of this length, in bytes.
 const SECTOR_BYTES: u64 = 512;
 
-/// Saves a snapshot of the only endpoint, and returns the exit code that etcdctl would have.
-pub fn save_snapshot(path: &Path, global: &Global) -> ExitCode {
+/// The state that `snapshot save` accepts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Freshness {
+    /// A state with every write that was acknowledged before the command began.
+    #[default]
+    Current,
+    /// The newest state among the endpoints.
+    MayBeStale,
+    /// The state of the only endpoint, as in etcdctl.
+    OfOnlyEndpoint,
+}
+
+/// Returns the revision of a snapshot, if this release can read it.
+pub type RevisionOf = fn(File) -> Option<i64>;
+
+/// Saves a snapshot, and returns the exit code that etcdctl would have.
+pub fn save_snapshot(
+    path: &Path,
+    freshness: Freshness,
+    revision_of: RevisionOf,
+    global: &Global,
+) -> ExitCode {
     let saved = crate::in_session_sharing(None, global, async |session| {
         let mut signals = Signals::catch()?;
-        // As in etcdctl, only the flag limits the whole download.
-        let limit = global.command_timeout.unwrap_or(Duration::MAX);
-        let timeout = "the snapshot was not complete within --command-timeout; raise or omit it";
         tokio::select! {
-            saved = save(session, path, global.command_timeout) => saved,
+            saved = save(session, path, freshness, revision_of, global.command_timeout) => saved,
             _ = signals.next() => Err(Failure::interrupted("interrupted; nothing was saved")),
-            () = tokio::time::sleep(limit) => Err(Failure::interrupted(timeout)),
         }
     });
     saved.map_or_else(Failure::report, |()| ExitCode::SUCCESS)
 }
 
-async fn save(session: &Session, path: &Path, timeout: Option<Duration>) -> Result<(), Failure> {
-    if session.endpoints.len() != 1 {
+async fn save(
+    session: &Session,
+    path: &Path,
+    freshness: Freshness,
+    revision_of: RevisionOf,
+    timeout: Option<Duration>,
+) -> Result<(), Failure> {
+    let failed = |error: io::Error| {
+        Failure::interrupted(format!("cannot save the snapshot at {}: {error}", path.display()))
+    };
+    let part = Part::file(path).map_err(failed)?;
+    let (endpoint, revision_min) = choose(session, freshness).await?;
+    let client =
+        session.client_of_with_timeout(&endpoint, timeout.unwrap_or(FIRST_PART_TIMEOUT))?;
+    let (file, (sender, blobs)) =
+        (part.as_file().try_clone().map_err(failed)?, channel(QUEUED_BLOBS_MAX));
+    // Hashing and writing take as long as receiving, so they get a thread of their own.
+    let writer = tokio::task::spawn_blocking(move || write_and_verify(file, blobs));
+    // As in etcdctl, only the flag limits the whole download.
+    let late = "the snapshot was not complete within --command-timeout; raise or omit it";
+    let version = tokio::select! {
+        version = download(&client, sender) => version.map_err(|error| {
+            Failure::interrupted(format!("cannot get a snapshot of {endpoint}: {error}"))
+        })?,
+        () = tokio::time::sleep(timeout.unwrap_or(Duration::MAX)) => return Err(Failure::interrupted(late)),
+    };
+    writer.await.map_err(io::Error::other).flatten().map_err(failed)?;
+    // A balancer may have sent the two calls to different members.
+    let revision = revision_of(File::open(part.contents()).map_err(failed)?);
+    if let Some(revision) = revision.filter(|it| *it < revision_min) {
+        return Err(Failure::interrupted(format!(
+            "the snapshot of {endpoint} has revision {revision}, but the cluster has reached \
+             {revision_min}, so nothing was saved; name the members instead of a balancer"
+        )));
+    }
+    part.publish().map_err(failed)?;
+    session.print(format!("Snapshot saved at {}\n", path.display()))?;
+    if version.is_empty() { Ok(()) } else { session.print(format!("Server version {version}\n")) }
+}
+
+/// Returns the endpoint to save, and the revision that its snapshot must have reached.
+async fn choose(session: &Session, freshness: Freshness) -> Result<(String, i64), Failure> {
+    if freshness == Freshness::OfOnlyEndpoint && session.endpoints.len() != 1 {
         return Err(Failure::interrupted(format!(
             "snapshot must be requested to one selected node, not multiple [{}]",
             session.endpoints.join(" ")
         )));
     }
-    let client = session.client_with_timeout(timeout.unwrap_or(FIRST_PART_TIMEOUT))?;
-    let failed = |error: io::Error| {
-        Failure::interrupted(format!("cannot save the snapshot at {}: {error}", path.display()))
-    };
-    let part = Part::file(path).map_err(failed)?;
-    let (file, (sender, blobs)) =
-        (part.as_file().try_clone().map_err(failed)?, channel(QUEUED_BLOBS_MAX));
-    // Hashing and writing take as long as receiving, so they get a thread of their own.
-    let writer = tokio::task::spawn_blocking(move || write_and_verify(file, blobs));
-    let version = download(&client, sender).await.map_err(|error| {
-        Failure::interrupted(format!("cannot get a snapshot of {}: {error}", session.endpoints[0]))
-    })?;
-    writer.await.map_err(io::Error::other).flatten().map_err(failed)?;
-    part.publish().map_err(failed)?;
-    warn_of_team_limits(&client).await;
-    session.print(format!("Snapshot saved at {}\n", path.display()))?;
-    if version.is_empty() { Ok(()) } else { session.print(format!("Server version {version}\n")) }
-}
-
-/// Warns of the settings that etcd's format cannot hold. A cluster that does not list them has none,
-/// or is etcd.
-async fn warn_of_team_limits(client: &Client) {
-    let lists = async { tokio::join!(client.quota_list(), client.rates_list()) };
-    let Ok((quotas, rates)) = tokio::time::timeout(LISTS_TIMEOUT, lists).await else { return };
-    if quotas.is_ok_and(|it| !it.is_empty()) || rates.is_ok_and(|it| !it.is_empty()) {
-        print_error(
-            "Warning: a snapshot has neither quotas nor rates. Keep the output of `raft-kv quota \
-             list` and `raft-kv user limit`, and set them again after a restore.",
-        );
+    require_one_cluster(session, &session.endpoints, Shared::Members).await?;
+    match freshness {
+        Freshness::Current => current_member::current(session).await,
+        _ => Ok((current_member::newest(session).await?, 0)),
     }
 }
 

@@ -142,8 +142,8 @@ pub(crate) fn require_protection(state: &State, is_enabled_there: bool) -> Resul
     if are_copied && state.cluster.auth.is_enabled() && !is_enabled_there {
         return Err(Error::obstacle(
             "the restored source has no authentication; enable it there. To follow it with this \
-             cluster's users, first run `raft-kv snapshot save FILE`, because the source may have \
-             lost keys. Then run `raft-kv follow restart`, which discards this copy",
+             cluster's users, first run `raft-kv snapshot save --allow-stale FILE`, because the \
+             source may have lost keys. Then run `raft-kv follow restart`, which discards this copy",
         ));
     }
     Ok(())

@@ -312,9 +312,9 @@ fn next_step_when_fenced(
              or `raft-kv follow unfence` if the successor has withdrawn"
         }
         Some(_) => {
-            "keep this cluster's own writes with `raft-kv snapshot save`, and then run `raft-kv \
-             follow restart`, which discards them. If this cluster's data is the better one, run \
-             `raft-kv follow promote --source-lost --force`"
+            "keep this cluster's own writes with `raft-kv snapshot save --allow-stale`, and then \
+             run `raft-kv follow restart`, which discards them. If this cluster's data is the better \
+             one, run `raft-kv follow promote --source-lost --force`"
         }
     }
 }

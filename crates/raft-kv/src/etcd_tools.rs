@@ -1,6 +1,6 @@
 //! The binary under the names `etcdctl` and `etcdutl`.
 
-use crate::{Command, Program, help};
+use crate::{Command, Program, help, snapshots};
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, FromArgMatches};
@@ -69,6 +69,7 @@ impl Tool {
         };
         match &mut program.command {
             Command::Client(cli::Command::Version) => return self.print_version(),
+            Command::Snapshot(snapshots::Command::Save { is_etcdctl, .. }) => *is_etcdctl = true,
             Command::Snapshot(command) => command.default_to_data_dir_of(ServerName::Etcd),
             _ => {}
         }

@@ -4,7 +4,7 @@ use crate::backup::{ArchiveFlags, block_on};
 use crate::kv_hash::kv_hash;
 use crate::restore::Target;
 use clap::builder::BoolishValueParser;
-use cli::{FileReport, Global, Progress};
+use cli::{FileReport, Freshness, Global, Progress};
 use replica::Dataset;
 use server::ServerName;
 use snapshot::{Contents, HashCheck};
@@ -15,10 +15,15 @@ use std::process::ExitCode;
 /// The subcommands of `snapshot`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Save a snapshot of one endpoint, which may be Raft-KV or etcd
+    /// Save a snapshot of a current member among the endpoints, which may be Raft-KV or etcd
     Save {
         /// Path of the file; an existing one is replaced once the snapshot is complete
         file: PathBuf,
+        /// Save the newest state among the endpoints, even if it may lack acknowledged writes
+        #[arg(long)]
+        allow_stale: bool,
+        #[arg(skip)]
+        is_etcdctl: bool,
     },
     /// Verify a snapshot, and print its hash, revision, number of keys, size and storage version
     Status {
@@ -75,7 +80,15 @@ pub struct HashKv {
 /// Runs a subcommand of `snapshot`.
 pub fn run(command: Command, global: &Global) -> ExitCode {
     match command {
-        Command::Save { file } => cli::save_snapshot(&file, global),
+        Command::Save { file, allow_stale, is_etcdctl } => {
+            let freshness = match (allow_stale, is_etcdctl) {
+                (true, _) => Freshness::MayBeStale,
+                (_, true) => Freshness::OfOnlyEndpoint,
+                _ => Freshness::Current,
+            };
+            let revision_of = |file| Some(snapshot::Reader::open(file).ok()?.revision);
+            cli::save_snapshot(&file, freshness, revision_of, global)
+        }
         Command::Status { file } => cli::report_on_file(global, || {
             let snapshot::Status { hash, revision, keys, bytes, version } =
                 read(&file, |file, progress| snapshot::status(file, progress))?;
@@ -123,8 +136,17 @@ pub fn read_dataset(
     check: HashCheck,
     scratch: &Path,
 ) -> Result<(Dataset, String), String> {
-    let Contents { store, auth, generation, ancestry, level, missing_leases, .. } =
-        load(file, check, scratch)?;
+    let Contents {
+        store,
+        auth,
+        generation,
+        ancestry,
+        level,
+        revoked,
+        standbys,
+        missing_leases,
+        ..
+    } = load(file, check, scratch)?;
     if let Some(first) = missing_leases.first() {
         cli::print_error(format_args!(
             "Warning: keys are attached to {} leases that the snapshot lacks, such as {:016x}. As \
@@ -143,7 +165,9 @@ pub fn read_dataset(
         generation,
         ancestry,
         source_level: Some(level),
-        ..Dataset::default()
+        revoked,
+        standbys,
+        is_fenced: false,
     };
     Ok((dataset, format!("the file, last modified at {time},")))
 }

@@ -6,11 +6,15 @@
 
 use crate::bolt::{Layout, Writer};
 use crate::schema::{self, BUCKETS, Bucket};
+use crate::settings::Settings;
 use aws_lc_rs::digest::{Context, SHA256};
 use prost::Message;
+use prost::bytes::Bytes;
 use replica::{Ancestry, Auth, EtcdAuth, FeatureLevel};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use store::{Export, IsWanted, Unreadable, View};
+use wire::checkpoint::KnownStandby;
 
 const PAGE_BYTES: usize = 4096;
 
@@ -33,11 +37,21 @@ pub struct Origin {
     pub ancestry: Ancestry,
     /// The cluster's feature level.
     pub level: FeatureLevel,
+    /// The serial numbers of the revoked certificates.
+    pub revoked: Arc<BTreeSet<Bytes>>,
+    /// The clusters that follow this one.
+    pub standbys: Vec<KnownStandby>,
 }
 
 impl Default for Origin {
     fn default() -> Origin {
-        Origin { generation: 0, ancestry: Ancestry::default(), level: FeatureLevel::FIRST }
+        Origin {
+            generation: 0,
+            ancestry: Ancestry::default(),
+            level: FeatureLevel::FIRST,
+            revoked: Arc::default(),
+            standbys: Vec::new(),
+        }
     }
 }
 
@@ -50,6 +64,8 @@ struct Records {
     leases: Arc<[(i64, i64)]>,
     compacted: i64,
     origin: Origin,
+    /// The encoded [`Settings`].
+    settings: Bytes,
     /// The revision of the record of a bump, until that is written.
     bump: Option<i64>,
     /// The index of the current bucket in [`BUCKETS`], and that of its next record.
@@ -89,12 +105,14 @@ impl Encoder {
     ) -> Option<Encoder> {
         let mut leases: Vec<_> = view.leases().map(|lease| (lease.id.0, lease.ttl)).collect();
         leases.sort_unstable_by_key(|(id, _)| id.cast_unsigned());
+        let settings = Settings::new(view, auth, &origin.revoked, &origin.standbys);
         let records = Records {
             versions: view.export(),
             auth: Arc::new(auth.to_etcd()),
             leases: leases.into(),
             compacted: view.compacted(),
             origin,
+            settings: settings.encode_to_vec().into(),
             bump: Some(view.bump_revision()).filter(|revision| *revision != 0),
             bucket: 0,
             position: 0,
@@ -221,6 +239,9 @@ impl Records {
                 }
                 if !ancestry.is_empty() {
                     records.push((schema::ANCESTRY, &ancestry));
+                }
+                if !self.settings.is_empty() {
+                    records.push((schema::SETTINGS, &self.settings));
                 }
                 records.push((b"term", &one));
                 records.sort_unstable();

@@ -15,6 +15,7 @@ mod load;
 mod metadata;
 mod reader;
 mod schema;
+mod settings;
 mod status;
 mod takeover;
 #[cfg(test)]

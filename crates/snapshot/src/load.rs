@@ -5,16 +5,19 @@ use crate::error::Error;
 use crate::file::{self, HashCheck, Source};
 use crate::metadata::{EtcdState, Metadata};
 use crate::schema::{self, Bucket};
+use prost::bytes::Bytes;
 use replica::{Ancestry, Auth, FeatureLevel};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use store::{Cache, Import, Imported, LeaseId, Store};
+use wire::checkpoint::KnownStandby;
 
 /// The state that a restore takes from a snapshot. Members and alarms are dropped.
 #[derive(Debug)]
 pub struct Contents {
-    /// The keys, their history and the leases.
+    /// The keys, their history, the leases and the prefix quotas.
     pub store: Store,
-    /// The users and roles, without a token key.
+    /// The users with their rates, and the roles, without a token key.
     pub auth: Auth,
     /// See [`replica::Following::generation`]; 0 in a snapshot of etcd.
     pub generation: i64,
@@ -22,6 +25,10 @@ pub struct Contents {
     pub ancestry: Ancestry,
     /// A feature level that the source had reached, and that this release supports.
     pub level: FeatureLevel,
+    /// The serial numbers of the revoked certificates.
+    pub revoked: Arc<BTreeSet<Bytes>>,
+    /// The clusters that followed the source.
+    pub standbys: Vec<KnownStandby>,
     /// See [`Imported::missing_leases`].
     pub missing_leases: Vec<LeaseId>,
     /// The member that has written the file, which only a takeover needs.
@@ -58,9 +65,10 @@ pub fn load(
     if !loader.has_keys_bucket {
         return Err(Error::NotASnapshot);
     }
-    let Metadata { auth, leases, compacted, generation, ancestry, level, etcd } = loader.metadata;
+    let Metadata { auth, leases, compacted, generation, ancestry, level, settings, etcd } =
+        loader.metadata;
     let is_of_etcd = !etcd.members.is_empty();
-    let auth = Auth::from_etcd(auth).map_err(Error::corrupt)?;
+    let mut auth = Auth::from_etcd(auth).map_err(Error::corrupt)?;
     for (id, ttl) in leases {
         loader.import.add_lease(LeaseId(id), ttl).map_err(Error::corrupt)?;
     }
@@ -68,10 +76,22 @@ pub fn load(
     let Imported { mut store, missing_leases } = imported.map_err(Error::corrupt)?;
     store.set_bump_revision(loader.bump_revision);
     // In a file of etcd, these are those of an earlier cluster, from whose snapshot it was restored.
-    let (generation, ancestry) =
-        if is_of_etcd { Default::default() } else { (generation, ancestry) };
+    let (generation, ancestry, settings) =
+        if is_of_etcd { Default::default() } else { (generation, ancestry, settings) };
     let level = level.filter(|_| !is_of_etcd).unwrap_or(FeatureLevel::FIRST);
-    Ok(Contents { store, auth, generation, ancestry, level, missing_leases, etcd })
+    settings.set_limits(&mut store, &mut auth)?;
+    let (revoked, standbys) = (Arc::new(settings.revoked.into_iter().collect()), settings.standbys);
+    Ok(Contents {
+        store,
+        auth,
+        generation,
+        ancestry,
+        level,
+        revoked,
+        standbys,
+        missing_leases,
+        etcd,
+    })
 }
 
 impl Visitor for Loader {

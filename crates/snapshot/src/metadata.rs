@@ -2,6 +2,7 @@
 
 use crate::error::Error;
 use crate::schema::{self, Bucket};
+use crate::settings::Settings;
 use prost::Message;
 use replica::{Ancestry, EtcdAuth, FeatureLevel};
 use std::collections::BTreeSet;
@@ -19,6 +20,7 @@ pub(crate) struct Metadata {
     pub(crate) generation: i64,
     pub(crate) ancestry: Ancestry,
     pub(crate) level: Option<FeatureLevel>,
+    pub(crate) settings: Settings,
     pub(crate) etcd: EtcdState,
 }
 
@@ -84,6 +86,7 @@ impl Metadata {
                 self.level =
                     Some(FeatureLevel(u32::from_be_bytes(bytes)).min(FeatureLevel::LATEST));
             }
+            (Bucket::Meta, schema::SETTINGS) => self.settings = Settings::parse(value)?,
             (Bucket::Meta, schema::STORAGE_VERSION) => check_storage_version(value)?,
             (Bucket::Keys | Bucket::Auth | Bucket::Meta | Bucket::Other, _) => {}
         }

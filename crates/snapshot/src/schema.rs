@@ -14,6 +14,8 @@ pub(crate) const GENERATION: &[u8] = b"raftKvGeneration";
 pub(crate) const FEATURE_LEVEL: &[u8] = b"raftKvFeatureLevel";
 /// Another such key: the history of the data, from feature level 20 on.
 pub(crate) const ANCESTRY: &[u8] = b"raftKvAncestry";
+/// Another such key: the revocations, prefix quotas, rates and standbys, if there are any.
+pub(crate) const SETTINGS: &[u8] = b"raftKvSettings";
 /// Keys of the bucket `meta`.
 pub(crate) const APPLIED_INDEX: &[u8] = b"consistent_index";
 pub(crate) const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";

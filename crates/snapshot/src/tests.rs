@@ -183,3 +183,12 @@ fn feature_level_and_generation_are_ignored_once_etcd_has_restored_the_file() {
     assert_eq!(loaded_with(&[]), (FeatureLevel(19), 7));
     assert_eq!(loaded_with(&[(b"8e9e05c52164694d", b"{}")]), (FeatureLevel::FIRST, 0));
 }
+
+#[test]
+fn invalid_settings_are_refused() {
+    // Not a message, a quota without limits, and the rates of a user that the file lacks.
+    for value in [&b"\xff"[..], b"\x12\x00", b"\x1a\x03\x0a\x01a"] {
+        let error = read(&database(&[], &[(schema::SETTINGS, value)]), HashCheck::Skipped);
+        assert!(error.unwrap_err().to_string().contains("corrupt"), "{value:?}");
+    }
+}

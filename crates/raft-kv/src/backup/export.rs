@@ -36,8 +36,13 @@ pub(super) async fn run(Options { file: path, state }: &Options) -> Result<(), S
 
 fn write(dataset: &Dataset, mut file: &File, interrupt: &Interrupt) -> io::Result<()> {
     let level = dataset.source_level.unwrap_or(replica::FeatureLevel::FIRST);
-    let origin =
-        Origin { generation: dataset.generation, ancestry: dataset.ancestry.clone(), level };
+    let origin = Origin {
+        generation: dataset.generation,
+        ancestry: dataset.ancestry.clone(),
+        level,
+        revoked: dataset.revoked.clone(),
+        standbys: dataset.standbys.clone(),
+    };
     let mut encoder = Encoder::new(dataset.store.as_view(), &dataset.auth, origin);
     let (mut progress, mut done, total) = (Progress::new("writing"), 0, encoder.database_bytes());
     while done < total {

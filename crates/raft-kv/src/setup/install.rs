@@ -376,6 +376,9 @@ impl Installation<'_> {
         }
         // No earlier release has run this data of etcd, so no way back needs a lower level.
         dataset.source_level = dataset.source_level.filter(|it| *it != FeatureLevel::FIRST);
+        if self.other_primary.is_none() {
+            dataset.expect_standbys(&self.bundle.partner_urls);
+        }
         self.own_data_dir()?;
         CheckedTarget::bumped(target, self.options.bump_revision, self.other_primary.is_some())
             .write(dataset, &time, Ok(0))

@@ -22,6 +22,7 @@ use std::io;
 use std::sync::Arc;
 use store::Store;
 use wal::{Batch, Disk, HardState, Identity, LockedDisk, Options, Wal};
+use wire::checkpoint::KnownStandby;
 
 /// Everything that a restore carries over. Members and alarms belong to the old cluster. So does
 /// the map of times, in which the restored state would stand for all times up to the restore.
@@ -42,7 +43,7 @@ pub struct Dataset {
     /// Whether the cluster begins with an operator's fence, because another one accepts writes.
     pub is_fenced: bool,
     /// The standbys of the source, so that `status` fails until each follows again or is forgotten.
-    pub standbys: Vec<wire::checkpoint::KnownStandby>,
+    pub standbys: Vec<KnownStandby>,
 }
 
 impl Dataset {
@@ -59,6 +60,16 @@ impl Dataset {
             FeatureLevel::MISSING_VALUES
         };
         self.source_level.unwrap_or(FeatureLevel::LATEST).max(needed)
+    }
+
+    /// Lists a standby for each list of `endpoints`, if the data names none, as a snapshot of etcd or
+    /// of a standby does. Their ids are placeholders, which their first reports replace.
+    pub fn expect_standbys(&mut self, endpoints: &[String]) {
+        if self.standbys.is_empty() && self.first_level() >= FeatureLevel::HISTORIES {
+            let urls = endpoints.iter().map(|it| it.split(',').map(str::to_owned).collect());
+            let standbys = (1..).zip(urls).map(|(cluster, urls)| KnownStandby { cluster, urls });
+            self.standbys = standbys.take(crate::STANDBYS_MAX).collect();
+        }
     }
 }
 

@@ -69,6 +69,8 @@ impl Shared {
                 generation: cluster.following.generation(),
                 ancestry: cluster.ancestry.clone(),
                 level: cluster.feature_level,
+                revoked: Arc::clone(&cluster.revoked),
+                standbys: cluster.following.standbys.clone(),
             };
             let encoder = Encoder::while_wanted(view, &cluster.auth, origin, is_wanted);
             let encoder = Box::new(encoder.ok_or_else(status::deadline)?);

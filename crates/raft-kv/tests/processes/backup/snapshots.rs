@@ -34,8 +34,12 @@ fn as_root(member: &Member, words: &str) -> String {
 }
 
 fn save(member: &Member, flags: &str) -> PathBuf {
+    save_with(member, flags, "")
+}
+
+fn save_with(member: &Member, flags: &str, save_flags: &str) -> PathBuf {
     let file = member.folder.join("snapshot");
-    let words = format!("--endpoints={} {flags} snapshot save", member.endpoint());
+    let words = format!("--endpoints={} {flags} snapshot save {save_flags}", member.endpoint());
     let printed = stdout(run(BINARY, &words, &file));
     assert!(printed.starts_with(&format!("Snapshot saved at {}\n", file.display())), "{printed}");
     file
@@ -134,7 +138,12 @@ async fn move_there_and_back(etcd: &Path) {
     assert!(after > before, "the term went from {before} to {after}");
 
     theirs.kill();
-    for words in ["del key0000100 key0000200", "put new value", "user add new:password"] {
+    for words in [
+        "del key0000100 key0000200",
+        "put new value",
+        "user add new:password",
+        "quota set key --keys=9999",
+    ] {
         as_root(ours, words);
     }
     let from_us = ours.folder.join("snapshot");
@@ -238,7 +247,7 @@ fn members_restored_from_one_file_form_a_cluster_that_excludes_other_data() {
         put(&first, "later", 1).await.unwrap();
         wait_until_member_serves(&mut cluster.members[2]).await;
         cluster.members[..2].iter_mut().for_each(Member::kill);
-        let without_quorum = save(&cluster.members[2], "");
+        let without_quorum = save_with(&cluster.members[2], "", "--allow-stale");
         assert!(stdout(run(BINARY, "snapshot status", &without_quorum)).contains(", 3, 51, "));
 
         // The third member first keeps its old data, then gets that of the other file.
@@ -276,6 +285,48 @@ fn members_restored_from_one_file_form_a_cluster_that_excludes_other_data() {
             assert!(watch.response().await.unwrap().created);
             let response = watch.response().await.unwrap();
             assert_eq!((response.canceled, response.compact_revision), (true, 1002));
+        }
+    });
+}
+
+#[test]
+fn save_takes_a_current_member_or_keeps_the_old_file() {
+    block_on(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
+        let (file, link) = (cluster.folder().join("saved.db"), cluster.folder().join("etcdctl"));
+        std::os::unix::fs::symlink(BINARY, &link).unwrap();
+        let endpoints = cluster.endpoints();
+        let (all, first) = (endpoints.join(","), &endpoints[0]);
+        let words = |endpoints: &str, flags: &str| {
+            format!("--endpoints={endpoints} --command-timeout=10s snapshot save {flags}")
+        };
+        let has_keys = |keys: u32| {
+            stdout(run(BINARY, "snapshot status", &file)).split(", ").nth(2)
+                == Some(&keys.to_string())
+        };
+        assert_fails(&run(&link, &words(&all, ""), &file), "one selected node");
+
+        // The first member misses a write, and then cannot reach the others.
+        cluster.members[0].pause();
+        cluster.members[1..].iter_mut().for_each(Member::kill);
+        cluster.members[1..].iter_mut().for_each(Member::start);
+        let majority = Client::new(&endpoints[1..]).unwrap();
+        until("two members serve", async || majority.put("key", "").await.is_ok()).await;
+        stdout(run(BINARY, &format!("--dial-timeout=1s {}", words(&all, "")), &file));
+        assert!(has_keys(1));
+        cluster.members[1..].iter_mut().for_each(Member::kill);
+        cluster.members[0].resume();
+
+        let refused =
+            run(BINARY, &format!("--endpoints={first} --command-timeout=2s snapshot save"), &file);
+        assert_fails(&refused, "--allow-stale");
+        assert!(has_keys(1) && !file.with_extension("db.part").exists());
+        for (program, endpoints, flags) in
+            [(Path::new(BINARY), &all, "--allow-stale"), (&link, first, "")]
+        {
+            fs::remove_file(&file).unwrap();
+            stdout(run(program, &words(endpoints, flags), &file));
+            assert!(has_keys(0));
         }
     });
 }

@@ -117,7 +117,11 @@ fn source_that_is_restored_without_authentication_does_not_open_its_standbys() {
         }
 
         // Both actions that the obstacle names end it.
-        stdout(standbys[0].run(&format!("snapshot save {}", standbys[0].path("kept.db"))).await);
+        stdout(
+            standbys[0]
+                .run(&format!("snapshot save --allow-stale {}", standbys[0].path("kept.db")))
+                .await,
+        );
         standbys[0].succeeds("follow restart --yes").await;
         until("it follows", async || standbys[0].run("follow verify").await.status.success()).await;
         assert!(standbys[0].succeeds("follow status").await.contains("keeps its own users"));

@@ -219,17 +219,3 @@ fn history_or_leases_of_one_team_stop_only_that_team() {
         assert_eq!(alarms(&other).await, []);
     });
 }
-
-#[test]
-fn saving_a_snapshot_warns_that_it_lacks_quotas() {
-    block_on(async {
-        let cluster = teams::start(&[]).await;
-        let save = format!("snapshot save {}/saved.db", cluster.folder().display());
-        assert!(
-            !String::from_utf8_lossy(&run_as(&cluster, "root", &save).await.stderr)
-                .contains("quotas")
-        );
-        as_root(&cluster, "quota set /a/ --keys=2").await;
-        assert_prints(&run_as(&cluster, "root", &save).await, true, &["neither quotas nor rates"]);
-    });
-}

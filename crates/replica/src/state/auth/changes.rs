@@ -67,7 +67,10 @@ impl Auth {
     }
 
     /// Replaces the rates of a user. This changes no right, and so keeps the revision.
-    pub(crate) fn set_rates(&mut self, rates: &SetRates) -> Result<(), AuthRefusal> {
+    ///
+    /// # Errors
+    /// When there is no such user.
+    pub fn set_rates(&mut self, rates: &SetRates) -> Result<(), AuthRefusal> {
         let user = self.users.get_mut(rates.user.as_bytes()).ok_or(AuthRefusal::UserNotFound)?;
         Arc::make_mut(user).rates =
             Rates { requests: rates.requests, write_bytes: rates.write_bytes };

@@ -182,7 +182,7 @@ fn stops_while_gone<D: Disk>(writer: &DiskWriter<D>, queue: &Receiver<Write>) ->
         tracing::error!(
             "the data directory is gone, and a write to it has failed; restart the member, which \
              exits once the directory is back. If it has the only copy of the data, run `raft-kv \
-             snapshot save` first"
+             snapshot save --allow-stale` first"
         );
     }
     while is_gone() {

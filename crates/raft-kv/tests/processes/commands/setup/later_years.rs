@@ -144,6 +144,52 @@ fn snapshot_without_authentication_gets_the_first_users() {
 }
 
 #[test]
+fn restored_snapshot_keeps_revocations_quotas_rates_and_standbys() {
+    let site = Site::new();
+    let archive = format!("--backup-url=file://{}", site.path("archive").display());
+    site.setup(&format!("cluster {} {archive}", member("m1")), true, "m1.bundle");
+    site.install("m1", "--new", true, "founds");
+    let mut m1 = site.start("m1");
+    site.setup("app shop", true, "app-shop");
+    site.prints(ADMIN, "snapshot save without-standby.db", true, "");
+    let archive = format!("--backup-url=file://{}", site.path("archive-2").display());
+    let standby = format!("cluster {} --standby-of raft-kv-cluster {archive}", member("s1"));
+    site.copy("raft-kv-cluster/m1.bundle", "first.bundle");
+    site.setup(&format!("{standby} --dir standby"), true, "follow start");
+    site.setup("install standby/s1.bundle --root s1 --new", true, "founds");
+    let s1 = site.start("s1");
+    site.prints("standby/admin", &format!("follow start {}", site.url("m1")), true, "Following");
+    site.until_prints(ADMIN, "follow status", true, &site.url("s1"));
+    site.setup("app till", true, "app-till");
+    site.copy("raft-kv-cluster/app-till", "stolen");
+    site.setup("revoke till", true, "now refuse");
+    drop(s1);
+    site.prints(SHOP, "put /shop/first 1", true, "OK");
+    site.prints(ADMIN, "quota set /shop/ --keys=1", true, "");
+    site.prints(ADMIN, "user limit shop --requests=777", true, "");
+    site.prints(ADMIN, "snapshot save saved.db", true, "");
+    site.prints(ADMIN, "backup now", true, "");
+    site.prints(ADMIN, "backup export exported.db", true, "");
+
+    // This bundle knows neither the revocation nor the standby.
+    for file in ["saved", "exported"] {
+        drop(m1);
+        let words = format!("install first.bundle --root {file} --force --snapshot {file}.db");
+        site.setup(&words, true, "restored data");
+        m1 = site.start(file);
+        site.prints(SHOP, "put /shop/second 2", false, "quota");
+        site.prints(ADMIN, "user limit", true, "777");
+        site.prints("stolen", "member list", false, REJECTED);
+        site.prints(ADMIN, "follow status", true, &site.url("s1"));
+    }
+    drop(m1);
+    let words = "install raft-kv-cluster/m1.bundle --root early --force --snapshot";
+    site.setup(&format!("{words} without-standby.db"), true, "restored data");
+    let _m1 = site.start("early");
+    site.prints(ADMIN, "follow status", true, &site.url("s1"));
+}
+
+#[test]
 fn standby_serves_the_applications_of_its_primary_and_refuses_its_revoked_ones() {
     let (site, m1) = Site::with_shop();
     site.setup("app cart", true, "app-cart");
