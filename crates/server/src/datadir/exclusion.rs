@@ -35,6 +35,24 @@ pub fn record(dir: &DataDir, state: &ReadState, exclusion: Exclusion, via: Optio
     message
 }
 
+/// Records that a start has found another cluster where its own should be, and returns the message
+/// for the operator, which begins with the `cause`.
+pub fn record_other_cluster(dir: &DataDir, cause: &str) -> String {
+    let log = FileDisk::open_read_only(&dir.files).ok().and_then(|it| wal::incarnation(&it).ok());
+    let marker = marker(&dir.files, Exclusion::Diverged, log.map_or(0, |it| it.id));
+    let message = format!(
+        "{cause}, so this member would accept writes beside it. To join that cluster, move {} away \
+         and start again. To keep this member's data instead, stop that cluster's members for good, \
+         delete {}, and start again",
+        dir.files.display(),
+        marker.display()
+    );
+    if let Err(error) = write(&dir.files, &marker, &message) {
+        warn!(%error, marker = %marker.display(), "cannot record the exclusion; check the disk");
+    }
+    message
+}
+
 /// Returns the message for a member that starts empty although its cluster knows it.
 pub fn already_bootstrapped(data_dir: &Path, via: Option<&Url>) -> String {
     format!(

@@ -16,7 +16,9 @@ use crate::datadir::text_files::{FORCED, set_unprotected};
 use crate::member::cancel::{Cancelled, unless_cancelled};
 use crate::member::plan::{Action, Joining};
 use crate::member::start_error::StartError;
-use crate::member::{discovery, join, moving, new_cluster, registry, root_password, takeover};
+use crate::member::{
+    discovery, join, moving, new_cluster, one_cluster, registry, root_password, takeover,
+};
 use crate::net::addresses::PeerAddresses;
 use crate::net::connections::accept::LimitedListener;
 use crate::net::connections::listeners::{Listeners, Port};
@@ -69,7 +71,7 @@ impl Execution<'_> {
                     &self.addresses,
                 );
                 self.wait(check)??;
-                self.bind(&cluster).map(|sockets| (cluster, sockets))
+                self.resume(cluster)
             }
             Action::Force(cluster) => self.force(cluster, None),
             Action::ForceRestored(cluster) => self.force(cluster, Some(&self.dir.files.clone())),
@@ -163,8 +165,12 @@ impl Execution<'_> {
         // A member must have a place for its data before it is added.
         self.lock()?;
         join.request.member_id = owner.map_or(0, |owner| owner.member);
-        let asked = join::ask_members(&self.addresses.dialer, &join);
-        let cluster = self.wait(asked)?.map_err(StartError::Join)?;
+        let cluster = self.wait(async {
+            tokio::select! {
+                asked = join::ask_members(&self.addresses.dialer, &join) => asked.map_err(StartError::Join),
+                error = one_cluster::turn_away(&sockets) => Err(error.into()),
+            }
+        })??;
         if cluster.known.is_gone(cluster.own.into()) {
             return Err(StartError::Removed(self.dir.root.clone()));
         }
@@ -205,7 +211,7 @@ impl Execution<'_> {
         }))
     }
 
-    fn bind(&self, cluster: &Cluster) -> Result<Sockets, StartError> {
+    pub(super) fn bind(&self, cluster: &Cluster) -> Result<Sockets, StartError> {
         let listeners = Listeners::bind(self.config, self.keys).map_err(StartError::Bind)?;
         let files = FileBudget::new(self.config.network_threads, cluster.known.all.len())
             .map_err(StartError::OpenFiles)?;
@@ -216,7 +222,7 @@ impl Execution<'_> {
         }
     }
 
-    fn lock(&mut self) -> Result<LockedDisk<FileDisk>, StartError> {
+    pub(super) fn lock(&mut self) -> Result<LockedDisk<FileDisk>, StartError> {
         if let Some(locked) = &self.locked {
             return Ok(locked.clone());
         }
@@ -228,7 +234,7 @@ impl Execution<'_> {
         Ok(self.locked.insert(locked).clone())
     }
 
-    fn wait<T>(&self, work: impl Future<Output = T>) -> Result<T, StartError> {
+    pub(super) fn wait<T>(&self, work: impl Future<Output = T>) -> Result<T, StartError> {
         unless_cancelled(work, self.cancelled)
     }
 }

@@ -8,6 +8,7 @@ mod last_check;
 mod members;
 mod moving;
 pub mod new_cluster;
+mod one_cluster;
 mod open_data;
 mod plan;
 mod registry;

@@ -1,12 +1,15 @@
 //! The facts for a member's vitals that the replica does not know: settings, and where `--join` leads.
 
+use crate::base::cluster::peer_urls;
 use crate::base::logging::warnings::warn_rate_limited;
-use crate::node::peers::calls::progress_at;
+use crate::base::urls::Url;
+use crate::net::dialer::within;
+use crate::node::peers::calls::{overview_at, progress_at};
 use crate::node::shared::Shared;
 use crate::node::threads::inbox::NodeInbox;
 use crate::settings::Config;
-use raft::NodeId;
-use replica::{Declared, HistoryRetention, Input, NodeEvent, Retention};
+use raft::{Index, NodeId};
+use replica::{Ailment, Declared, HistoryRetention, Input, NodeEvent, Retention};
 use std::sync::Arc;
 use std::time::Duration;
 use tasks::join_few;
@@ -44,25 +47,18 @@ async fn forward(service: Arc<Shared>, inbox: NodeInbox) {
     }
 }
 
-/// Reports members of other clusters at the URLs of `--join`, while this member is alone. Members that
-/// were restored without a common `--initial-cluster` would otherwise all look healthy.
+/// Reports other clusters at the URLs of `--join`. Members that could not reach each other at their
+/// starts after a restore would otherwise all look healthy.
 async fn watch_join(service: Arc<Shared>) {
     let join = service.config.bootstrap.join.iter().flatten().find(|it| it.request.adds);
     let Some(join) = join else { return };
     loop {
-        let is_alone = service.published.load().known_members.all.len() == 1;
-        let urls = if is_alone { &join.urls[..] } else { &[] };
-        let dialer = &service.setup.addresses.dialer;
-        let found = join_few(urls.iter().map(|url| progress_at(dialer, url))).await;
-        let members = service.published.load().known_members.clone();
-        let is_foreign = |id: NodeId| members.get(id).is_none() && !members.is_gone(id);
-        let mut responding =
-            urls.iter().zip(found).filter_map(|(url, it)| Some((url, it?.member_id)));
-        let foreign = responding.find(|(_, id)| *id != 0 && is_foreign(NodeId(*id)));
+        let found = join_few(join.urls.iter().map(|url| leads_elsewhere(&service, url))).await;
+        let foreign = join.urls.iter().zip(found).find(|(_, is_foreign)| *is_foreign);
         if let Some((url, _)) = foreign {
             warn_rate_limited(format!(
-                "this member is a cluster of its own, but --join leads to another at {url}. If both \
-                 were restored, keep one, and let the others join it with empty data directories"
+                "--join leads to another cluster at {url}. If one of the two was restored, keep one, \
+                 and let the members of the other join it with empty data directories"
             ));
         }
         let is_split = foreign.is_some();
@@ -71,4 +67,24 @@ async fn watch_join(service: Arc<Shared>) {
             .send_if_modified(|it| std::mem::replace(&mut it.is_split, is_split) != is_split);
         tokio::time::sleep(JOIN_PAUSE).await;
     }
+}
+
+/// Returns whether another cluster responds at a URL. Looks only if this member is alone, or does not
+/// reach a member of its own there.
+async fn leads_elsewhere(service: &Shared, url: &Url) -> bool {
+    let (dialer, members) =
+        (&service.setup.addresses.dialer, || service.published.load().known_members.clone());
+    if members().all.len() == 1 {
+        let id = progress_at(dialer, url).await.map_or(0, |it| it.member_id);
+        return id != 0 && members().get(NodeId(id)).is_none() && !members().is_gone(NodeId(id));
+    }
+    let health = service.published.load().cluster_health(Index(0)).members;
+    let is_unreachable =
+        |id| health.get(&id).is_some_and(|it| it.ailment == Some(Ailment::Unreachable));
+    if !members().present().any(|it| is_unreachable(it.id) && peer_urls(it).contains(url)) {
+        return false;
+    }
+    // A restored member may have the id of the one that it replaces.
+    let header = within(JOIN_PAUSE, overview_at(dialer, url)).await.ok().and_then(|it| it.header);
+    header.is_some_and(|it| it.cluster_id != service.setup.cluster.id.0)
 }

@@ -2,6 +2,7 @@
 
 mod later_years;
 mod lifetimes;
+mod restores;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

@@ -11,6 +11,7 @@ use hyper_util::rt::TokioIo;
 use proto::members::cluster_health_client::ClusterHealthClient;
 use proto::members::members_client::MembersClient;
 use proto::members::{HealthReport, HealthRequest, ProgressRequest, ProgressResponse};
+use proto::monitor::OverviewResponse;
 use proto::status::cluster_status_client::ClusterStatusClient;
 use proto::status::{MemberPart, PartRequest};
 use replica::Member;
@@ -36,7 +37,10 @@ pub async fn connect(
 }
 
 /// Does the same on an open connection, without a timeout.
-pub(super) async fn greet(
+///
+/// # Errors
+/// Why it does not answer.
+pub async fn greet(
     dialer: &Dialer,
     url: &Url,
     socket: Socket,
@@ -95,6 +99,20 @@ pub(super) async fn health_at(dialer: &Dialer, url: &Url) -> Result<HealthReport
     let mut client = ClusterHealthClient::new(channel(dialer.dial(url).await?).await?);
     let report = client.report(HealthRequest::default()).await;
     Ok(report.map_err(|status| status.message().to_owned())?.into_inner())
+}
+
+/// Requests the overview of the member at a URL, of whichever cluster, without a timeout.
+///
+/// # Errors
+/// Why it has supplied none. With authentication, that needs a peer certificate.
+pub async fn overview_at(dialer: &Dialer, url: &Url) -> Result<OverviewResponse, String> {
+    let mut client = ClusterStatusClient::new(channel(dialer.dial(url).await?).await?);
+    let part = client.part(PartRequest::default()).await;
+    Ok(part
+        .map_err(|status| status.message().to_owned())?
+        .into_inner()
+        .overview
+        .unwrap_or_default())
 }
 
 /// Requests a member's part of the status at all of its URLs; `None` from an older release.

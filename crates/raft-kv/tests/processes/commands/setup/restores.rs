@@ -1,0 +1,131 @@
+//! One restore makes one cluster, on however many machines it runs.
+
+use std::fs;
+
+use super::{Process, Site, member};
+use crate::support::command::{Run as _, assert_prints};
+use crate::support::store::until;
+
+const ADMIN: &str = "raft-kv-cluster/admin";
+const NAMES: [&str; 3] = ["m1", "m2", "m3"];
+
+impl Site {
+    /// Founds a cluster of three members, and saves a snapshot with one key.
+    fn with_snapshot() -> (Site, [Process; 3]) {
+        let site = Site::new();
+        let archive = format!("--backup-url=file://{}", site.path("archive").display());
+        site.setup(
+            &format!("cluster {} {archive}", NAMES.map(member).join(" ")),
+            true,
+            "m1.bundle",
+        );
+        NAMES.iter().for_each(|name| site.install(name, "--new", true, "founds"));
+        let members = NAMES.map(|name| site.start(name));
+        NAMES.iter().for_each(|name| site.wait_for(name));
+        assert_prints(&site.client(ADMIN, "put greeting hello"), true, &["OK"]);
+        assert_prints(&site.client(ADMIN, "snapshot save saved.db"), true, &["saved"]);
+        (site, members)
+    }
+
+    fn move_data_away(&self, name: &str) {
+        let data = self.path(name).join("var/lib/raft-kv");
+        fs::rename(data.join("member"), data.join("member.old")).unwrap();
+    }
+
+    fn restore(&self, name: &str) {
+        self.move_data_away(name);
+        self.install(name, "--force --snapshot saved.db", true, "restored data");
+    }
+
+    fn start_logged(&self, name: &str) -> Process {
+        let log = fs::File::create(self.path(&format!("{name}.log"))).unwrap();
+        Process(self.server(name, "warn").stderr(log).spawn().unwrap())
+    }
+
+    async fn until_logged(&self, name: &str, text: &str) {
+        until(text, async || self.read(&format!("{name}.log")).contains(text)).await;
+    }
+
+    /// Checks that the members have the snapshot's key, and form one cluster.
+    fn assert_one_cluster(&self, names: &[&str]) {
+        names.iter().for_each(|name| self.wait_for(name));
+        for name in names {
+            let listed = self.client(&format!("{name}/etc/raft-kv/member"), "member list").stdout;
+            assert_eq!(String::from_utf8(listed).unwrap().lines().count(), names.len(), "{name}");
+        }
+        assert_prints(&self.client(ADMIN, "get greeting"), true, &["hello"]);
+    }
+}
+
+fn signal(process: &Process, signal: rustix::process::Signal) {
+    rustix::process::kill_process(rustix::process::Pid::from_child(&process.0), signal).unwrap();
+}
+
+#[test]
+fn members_that_are_restored_and_started_together_form_one_cluster() {
+    let (site, old) = Site::with_snapshot();
+    drop(old);
+    NAMES.iter().for_each(|name| site.restore(name));
+    let _members = NAMES.map(|name| site.start(name));
+    site.assert_one_cluster(&NAMES);
+}
+
+#[tokio::test]
+async fn restored_member_waits_for_a_silent_one_but_not_for_one_that_wants_to_join() {
+    let (site, old) = Site::with_snapshot();
+    drop(old);
+    site.restore("m1");
+    site.restore("m2");
+    site.move_data_away("m3");
+    let joining = site.start_logged("m3");
+    site.until_logged("m3", "cannot join the cluster yet").await;
+    let first = site.start("m2");
+    site.assert_one_cluster(&["m2", "m3"]);
+
+    signal(&first, rustix::process::Signal::STOP);
+    signal(&joining, rustix::process::Signal::STOP);
+    let _second = site.start_logged("m1");
+    site.until_logged("m1", "waits for the process at").await;
+    signal(&first, rustix::process::Signal::CONT);
+    signal(&joining, rustix::process::Signal::CONT);
+    site.assert_one_cluster(&NAMES);
+}
+
+#[test]
+fn restored_and_old_members_do_not_start_beside_each_other() {
+    let (site, old) = Site::with_snapshot();
+    drop(old);
+    site.restore("m1");
+    let refuses = |name: &str, text: &str| {
+        assert_prints(&site.server(name, "error").run(), false, &[text, "EXCLUDED."]);
+    };
+    let returned = [site.start("m2"), site.start("m3")];
+    assert_prints(&site.client(ADMIN, "get greeting"), true, &["hello"]);
+    refuses("m1", "another cluster runs at");
+    drop(returned);
+    refuses("m1", "excluded at an earlier start");
+
+    let files = site.path("m1/var/lib/raft-kv/member").read_dir().unwrap().map(Result::unwrap);
+    let mut markers = files.filter(|it| it.file_name().to_string_lossy().starts_with("EXCLUDED."));
+    fs::remove_file(markers.next().unwrap().path()).unwrap();
+    let _restored = site.start("m1");
+    site.wait_for("m1");
+    refuses("m2", "was restored as another cluster");
+    site.move_data_away("m2");
+    let _joined = site.start("m2");
+    site.assert_one_cluster(&["m1", "m2"]);
+}
+
+#[tokio::test]
+async fn old_members_that_missed_the_restore_at_their_start_report_it() {
+    let (site, old) = Site::with_snapshot();
+    drop(old);
+    site.restore("m1");
+    let restored = site.start("m1");
+    site.wait_for("m1");
+    drop(restored);
+    let _returned = [site.start_logged("m2"), site.start("m3")];
+    assert_prints(&site.client(ADMIN, "get greeting"), true, &["hello"]);
+    let _restored = site.start("m1");
+    site.until_logged("m2", "--join leads to another cluster").await;
+}
