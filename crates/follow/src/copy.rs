@@ -39,11 +39,14 @@ pub(crate) async fn copy<H: Host>(
     let Compared { next, bump_revision, mut kept, .. } =
         compare(&mut snapshot, &state, progress).await?;
     // After a restore or a forced new cluster, the keys that the source has lost look deleted.
+    let is_raised = bump_revision > revision || users_show_restore(&snapshot.auth, &state);
     // The second reading covers a restore after the first one.
-    let is_restored = bump_revision > revision
-        || users_show_restore(&snapshot.auth, &state)
-        || Reading::take(source).await?.shows_restore(&state);
+    let is_restored = is_raised && !reading.has_history_of(&state)
+        || Reading::take(source).await?.shows_loss(&state, is_raised);
     let whole_revision = state.following().partial().map_or(revision, |it| it.whole_revision);
+    if is_raised && !is_restored {
+        require_protection(&state, snapshot.auth.is_enabled())?;
+    }
     if whole_revision > 0 && is_restored {
         require_no_loss(&state, kept.as_mut(), &snapshot.auth).await?;
     } else if let Some(kept) = kept.as_mut().filter(|_| whole_revision > 0) {

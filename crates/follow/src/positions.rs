@@ -66,6 +66,18 @@ impl Reading {
         !self.continues(state.following().source_position.unwrap_or(unknown), revision)
     }
 
+    /// Returns whether the source has the history that a cluster in this state has adopted. A cluster
+    /// adopts only a history that has all of its revisions, and each restore begins another.
+    pub(crate) fn has_history_of(&self, state: &State) -> bool {
+        self.ancestry.id() != 0 && self.ancestry.id() == state.cluster.ancestry.id()
+    }
+
+    /// Returns whether the source may have lost revisions of this state. If a snapshot from before
+    /// the reading `is_raised`, its revision or its auth revision shows a restore at some time.
+    pub(crate) fn shows_loss(&self, state: &State, is_raised: bool) -> bool {
+        self.shows_restore(state) || is_raised && !self.has_history_of(state)
+    }
+
     /// Records the position, unless only the index has changed, as it does at each poll of etcd.
     pub(crate) async fn record(&self, member: &impl Member, session: u64) -> Result<(), Error> {
         let state = member.state();

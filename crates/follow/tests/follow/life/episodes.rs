@@ -46,6 +46,18 @@ fn two_clusters_break_no_rule_in_any_life() {
     ]);
 }
 
+/// Runs the seeds that have failed. A change of the calls or the entries may give a seed another life.
+#[test]
+fn regression_seeds_break_no_rule() {
+    for seed in [
+        // A restore had lost nothing, but the standby took its raised revision for a loss.
+        710_000_561,
+    ] {
+        println!("RAFT_KV_SEED={seed} RAFT_KV_RUNS=1");
+        simulate(seed, &mut Reached::default());
+    }
+}
+
 fn simulate(seed: u64, reached: &mut Reached) {
     run(seed, Release::RaftKv, reached, async |world| {
         world.start_pair().await;
