@@ -248,11 +248,16 @@ fn descends_from(state: &State, own_id: u64, status: &StatusResponse, users: &Au
     if state.has_identity() && theirs.has_ancestors() {
         return theirs.includes(state.cluster.ancestry.id(), revision);
     }
+    // Two restores of one backup have the same auth revision, and may reach the same revision. Only a
+    // planned promotion has compared the data of this one.
+    let is_planned = following.successor().map_or(!status.was_source_lost, |it| it.is_planned);
+    let may_be_other_restore =
+        !is_planned && state.cluster.auth.has_new_history_since(&Auth::default());
     // Without identities, it must have been promoted from this cluster or from this cluster's source,
     // and neither may have been restored since.
     !state.cluster.auth.has_new_history_since(users)
         && match status.source_cluster_id {
-            id if id == own_id => status.promoted_revision == revision,
+            id if id == own_id => status.promoted_revision == revision && !may_be_other_restore,
             id => id == following.source && status.promoted_revision >= revision,
         }
 }

@@ -52,6 +52,8 @@ fn regression_seeds_break_no_rule() {
     for seed in [
         // A restore had lost nothing, but the standby took its raised revision for a loss.
         710_000_561,
+        // Below feature level 20, a second restore of one backup had passed for the first.
+        710_001_253,
     ] {
         println!("RAFT_KV_SEED={seed} RAFT_KV_RUNS=1");
         simulate(seed, &mut Reached::default());
