@@ -39,6 +39,7 @@ impl Findings {
             findings.check_space(member);
             findings.check_backup(survey, member);
             findings.check_following(member);
+            findings.compare_limits_with_source(member);
             findings.check_certificates(survey, member);
             findings.check_password(member);
         }
@@ -237,6 +238,28 @@ impl Findings {
         for warning in &status.warnings {
             let note = format!("Check your clients, because {warning}");
             if !self.notes.contains(&note) {
+                self.notes.push(note);
+            }
+        }
+    }
+
+    fn compare_limits_with_source(&mut self, member: &Member) {
+        let status = member.part.following.as_ref();
+        let Some((own, source)) = status.and_then(|it| it.limits.zip(it.source_limits)) else {
+            return;
+        };
+        for (flag, own, theirs) in [
+            ("max-request-bytes", own.bytes, source.bytes),
+            ("max-txn-ops", own.txn_ops, source.txn_ops),
+        ] {
+            let values = format!("--{flag} is {own} here, and {theirs} at the primary");
+            // A higher limit fails no request until the next promotion but one.
+            let note = format!("Raise the primary's limit too, because {values}");
+            if own < theirs {
+                let cause = format!("after a failover it would refuse large requests: {values}");
+                let remedy = format!("Restart all members with --{flag}={theirs}");
+                self.add(Kind::StandbyRefusesClients, Some(member), &cause, &remedy);
+            } else if own > theirs && !self.notes.contains(&note) {
                 self.notes.push(note);
             }
         }

@@ -6,7 +6,7 @@ use crate::copy::require_copyable;
 use crate::dialling::require_trusted;
 use crate::download::Download;
 use crate::error::Error;
-use crate::host::{Connection, Host, Kind, first_attempt, urls};
+use crate::host::{Connection, Host, Kind, first_attempt, learned_urls, urls};
 use crate::observed::{ancestry_of, generation_of};
 use crate::positions::Reading;
 use crate::source::Source;
@@ -171,7 +171,13 @@ async fn find<H: Host>(
     require_trusted(host, &request.urls)?;
     let lists = [&request.urls[..], &state.following().urls, host.urls()];
     let urls = lists.into_iter().find(|it| !it.is_empty()).unwrap_or_default();
-    let source = Source::first_of(host, urls, 0, &|source| source.require(0)).await?;
+    // The configured addresses may have been reused since the source has moved away from them.
+    let (learned, known) = (learned_urls(host), state.following().counterpart());
+    let learned = if request.urls.is_empty() { &learned[..] } else { &[] };
+    let source = match Source::first_of(host, learned, 0, &|it| it.require(known)).await {
+        Ok(source) => source,
+        Err(_) => Source::first_of(host, urls, 0, &|it| it.require(0)).await?,
+    };
     if Own::new(host, state).has_withdrawn(source.cluster, &source.ancestry) {
         return Err(Error::Obstacle(format!(
             "cluster {:x} has withdrawn its claim, and is an independent copy. To make this cluster \

@@ -58,6 +58,8 @@ pub struct Settings {
     pub can_relay: bool,
     /// Whether URLs beside those of its flag may get its password, if it has one.
     pub may_log_in_anywhere: bool,
+    /// Whether it has certificates for the source, and so refuses URLs without TLS.
+    pub has_tls_flags: bool,
     /// The largest request that it accepts.
     pub limits: RequestSizes,
     /// Whether it compacts automatically.
@@ -143,8 +145,21 @@ pub trait Scratch: snapshot::Source {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 }
 
-/// Returns the URLs of the source: those of the last command or switchover, then those of the flag.
+/// Returns the URLs of the source: the configured ones, then the learned ones.
 pub(crate) fn urls(host: &impl Host) -> Vec<String> {
+    [configured_urls(host), learned_urls(host)].concat()
+}
+
+/// Returns the URLs of the source's members that are not configured.
+pub(crate) fn learned_urls(host: &impl Host) -> Vec<String> {
+    let (mut urls, configured) =
+        (host.state().following().learned.urls.clone(), configured_urls(host));
+    urls.retain(|it| !configured.contains(it));
+    urls
+}
+
+/// Returns the URLs of the last command or switchover, then those of the flag.
+pub(crate) fn configured_urls(host: &impl Host) -> Vec<String> {
     let mut urls = host.state().following().urls.clone();
     let of_flag: Vec<_> = host.urls().iter().filter(|it| !urls.contains(it)).cloned().collect();
     urls.extend(of_flag);

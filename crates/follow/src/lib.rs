@@ -41,6 +41,7 @@ mod events;
 mod fences;
 mod host;
 mod lead;
+mod learning;
 mod limits;
 mod observed;
 mod operations;

@@ -5,7 +5,9 @@ use crate::error::Error;
 use crate::host::Host;
 use crate::state::State;
 use bytes::Bytes;
+use replica::Following;
 use store::Range;
+use wire::checkpoint::RequestSizes;
 
 /// The keys between two pauses for other tasks.
 const STEP_KEYS: usize = 1024;
@@ -20,19 +22,42 @@ pub(crate) async fn refuse_lower_limits(host: &impl Host) -> Result<(), Error> {
         longest_put(state).await,
     );
     let bytes = relayed.bytes.max(if stored > own.bytes { stored + ENVELOPE_BYTES } else { 0 });
-    let limits =
-        [("max-txn-ops", relayed.txn_ops, own.txn_ops), ("max-request-bytes", bytes, own.bytes)];
-    let exceeded = limits.into_iter().filter(|(_, needed, own)| needed > own);
-    let flags: Vec<_> = exceeded.map(|(flag, needed, _)| format!("--{flag}={needed}")).collect();
-    if flags.is_empty() {
-        return Ok(());
-    }
+    let Some(flags) = lacking_flags(own, RequestSizes { bytes, ..relayed }) else { return Ok(()) };
     Err(Error::Obstacle(format!(
         "a relayed request or a copied value exceeds this cluster's limits, so such a write would fail \
-         after the promotion. Restart all members with the source's limits, at least {}; --force \
-         promotes anyway",
-        flags.join(" and ")
+         after the promotion. Restart all members with the source's limits, at least {flags}; \
+         --force promotes anyway"
     )))
+}
+
+/// Returns the flags that raise the `own` limits to the `needed` ones; `None` if they suffice.
+fn lacking_flags(own: RequestSizes, needed: RequestSizes) -> Option<String> {
+    let limits = [
+        ("max-txn-ops", needed.txn_ops, own.txn_ops),
+        ("max-request-bytes", needed.bytes, own.bytes),
+    ];
+    let exceeded = limits.into_iter().filter(|(_, needed, own)| needed > own);
+    let flags: Vec<_> = exceeded.map(|(flag, needed, _)| format!("--{flag}={needed}")).collect();
+    (!flags.is_empty()).then(|| flags.join(" and "))
+}
+
+/// Returns the learned limits of the source, while this cluster is a copy that may take its place.
+pub(crate) fn source_limits(following: &Following) -> Option<RequestSizes> {
+    following
+        .learned
+        .limits
+        .filter(|_| following.standby().is_some() || following.detached_at() > 0)
+}
+
+/// Returns a line to append to the result of a promotion, if the source accepts larger requests.
+pub(crate) fn lower_limits(host: &impl Host) -> String {
+    let needed = source_limits(host.state().following()).unwrap_or_default();
+    lacking_flags(host.settings().limits, needed).map_or_else(String::new, |flags| {
+        format!(
+            "\nWarning: this cluster refuses large requests that the source accepts. Restart all \
+             members with {flags}."
+        )
+    })
 }
 
 /// Returns the bytes of the longest key with its value. Reads no value.

@@ -6,11 +6,11 @@ use crate::direct_clients::refuse_direct_clients;
 use crate::error::Error;
 use crate::fences::{CUTOVER_TIMEOUT, lift_given_up};
 use crate::host::{Connection, Host, Kind};
-use crate::limits::{refuse_lower_limits, warnings};
+use crate::limits::{lower_limits, refuse_lower_limits, warnings};
+use crate::settings;
 use crate::source::Source;
 use crate::state::{Member, Progress, commit, current};
 use crate::verification::verify_with;
-use crate::{rival_list, settings};
 use bytes::Bytes;
 use proto::etcdserverpb::AlarmType;
 use proto::follow::{RunRequestV2, State};
@@ -62,9 +62,9 @@ pub(crate) async fn promote<H: Host>(
             users = settings::encode_users(host, &auth)?;
         }
     }
-    rival_list::copy(host, &source, following.session).await?;
+    settings::copy_status(host, &source, following.session).await?;
     let revision = catch_up_with(host, &source, LAG_MAX).await?.store.revision().0;
-    let warning = warnings(host);
+    let warning = warnings(host) + &lower_limits(host);
     if request.is_dry_run {
         let claim = Own::of(host).describe_claim(source.cluster);
         return Ok(format!(

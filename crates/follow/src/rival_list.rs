@@ -2,9 +2,9 @@
 
 use crate::claims::{Expected, is_old_source};
 use crate::error::Error;
-use crate::host::{Connection, Host, Kind};
-use crate::source::Source;
+use crate::host::Host;
 use crate::state::{State, commit};
+use proto::follow::StatusResponse;
 use wire::checkpoint::Rival;
 use wire::log::SetRivals;
 use wire::log::follow_change::Step;
@@ -28,16 +28,13 @@ pub(crate) async fn remember(host: &impl Host, rival: Rival, session: u64) {
     let _ = set(host, rivals, session).await;
 }
 
-/// Makes the list that of the source.
+/// Makes the list that of the source with this status.
 pub(crate) async fn copy(
     host: &impl Host,
-    source: &Source<impl Connection>,
+    status: StatusResponse,
     session: u64,
 ) -> Result<(), Error> {
-    if source.kind != Kind::RaftKv {
-        return Ok(());
-    }
-    let others = source.follow_status().await?.rivals.into_iter();
+    let others = status.rivals.into_iter();
     let rivals = others.filter(|it| it.cluster_id != host.cluster_id()).map(|it| Rival {
         cluster: it.cluster_id,
         urls: it.client_urls,

@@ -5,6 +5,7 @@ use crate::claims::{Expected, Own, Verdict, comes_after, is_old_source};
 use crate::error::{Cause, Error};
 use crate::fences::{DENIED_PAUSE, FENCE_PAUSE};
 use crate::host::{Connection, Host, Kind};
+use crate::learning::learn;
 use crate::observed::{ancestry_of, is_open, is_standby};
 use crate::rival_list::remember;
 use crate::source::Source;
@@ -108,6 +109,10 @@ async fn look_at(
         remember(host, Rival { cluster: source.cluster, ..rival.clone() }, session).await;
     }
     let cluster = source.cluster;
+    // A standby replaces its members too, and may be promoted again.
+    if verdict == Verdict::Standby && cluster == host.state().following().source {
+        learn(host, &status, session).await?;
+    }
     match verdict {
         Verdict::Standby | Verdict::Apart => {
             forget_its_writes(host, rival, session).await?;

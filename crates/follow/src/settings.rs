@@ -6,7 +6,7 @@ use crate::host::{Connection, Host, Kind};
 use crate::positions::users_show_restore;
 use crate::source::{Source, implemented};
 use crate::state::{self, Member};
-use crate::{rival_list, standbys};
+use crate::{learning, rival_list, standbys};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -52,8 +52,8 @@ struct Listing {
     is_current: bool,
 }
 
-/// Keeps the leases, the compacted revision, the quotas, the rates and the rivals current, and tells
-/// the source so.
+/// Keeps the leases, the compacted revision, the quotas, the rates and the facts of the source's status
+/// current, and reports to the source.
 pub(crate) async fn poll(
     member: &impl Host,
     source: &Source<impl Connection>,
@@ -83,7 +83,7 @@ pub(crate) async fn poll(
         settings.compacted = compacted.filter(|it| member.state().has_reached(*it)).unwrap_or(0);
         commit(member, session, settings).await?;
         copy_limits(member, source).await?;
-        rival_list::copy(member, source, session).await?;
+        copy_status(member, source, session).await?;
         standbys::report(member, source).await?;
         sleep(pause.clamp(POLL_PAUSE, 10 * POLL_PAUSE)).await;
     }
@@ -305,6 +305,20 @@ pub(crate) fn changed_users(host: &impl Host, users: &Auth) -> Result<Bytes, Err
 
 pub(crate) fn encode_users(host: &impl Host, users: &Auth) -> Result<Bytes, Error> {
     Ok(users.encode_copy(host.secret().map_err(Error::obstacle)?))
+}
+
+/// Copies the members' URLs, the request limits and the rivals of a Raft-KV.
+pub(crate) async fn copy_status(
+    host: &impl Host,
+    source: &Source<impl Connection>,
+    session: u64,
+) -> Result<(), Error> {
+    if source.kind != Kind::RaftKv {
+        return Ok(());
+    }
+    let status = source.follow_status().await?;
+    learning::learn(host, &status, session).await?;
+    rival_list::copy(host, status, session).await
 }
 
 /// Copies the quotas and rates of a Raft-KV.

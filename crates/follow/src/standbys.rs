@@ -2,6 +2,7 @@
 
 use crate::error::Error;
 use crate::host::{Connection, Host, Kind};
+use crate::learning::bounded;
 use crate::source::{Source, implemented};
 use crate::state::{Member, propose};
 use proto::follow::StandbyReport;
@@ -9,10 +10,6 @@ use replica::STANDBYS_MAX;
 use tonic::Status;
 use wire::checkpoint::KnownStandby;
 use wire::log::follow_change::Step;
-
-/// The number of a standby's URLs that are listed, and the length of each.
-const URLS_MAX: usize = 16;
-const URL_BYTES_MAX: usize = 512;
 
 /// Tells the source that this cluster follows it, or no longer does.
 pub(crate) async fn report(
@@ -34,10 +31,8 @@ pub(crate) async fn report(
 ///
 /// # Errors
 /// When that entry cannot be committed.
-pub async fn serve_report(member: &impl Member, mut report: StandbyReport) -> Result<(), Status> {
-    report.client_urls.retain(|it| it.len() <= URL_BYTES_MAX);
-    report.client_urls.truncate(URLS_MAX);
-    let new = KnownStandby { cluster: report.cluster_id, urls: report.client_urls };
+pub async fn serve_report(member: &impl Member, report: StandbyReport) -> Result<(), Status> {
+    let new = KnownStandby { cluster: report.cluster_id, urls: bounded(&report.client_urls) };
     let state = member.state();
     let listed = &state.following().standbys;
     let step = match listed.iter().find(|it| it.cluster == new.cluster) {

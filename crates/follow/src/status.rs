@@ -4,13 +4,13 @@ use crate::claims::{Own, is_old_source};
 use crate::dialling::NO_URLS;
 use crate::error::{Cause, Error};
 use crate::host::{Contact, Host, Kind, needs_source, urls, wants_relay};
-use crate::limits::OPEN_MEMBER_LIST;
+use crate::limits::{OPEN_MEMBER_LIST, source_limits};
 use crate::state::State;
 use proto::follow::{self as pb, StatusResponse};
 use replica::{Following, Phase, Stage, Standby, Tenure};
 use std::collections::BTreeSet;
 use std::time::Duration;
-use wire::checkpoint::{KnownStandby, Rival, Successor};
+use wire::checkpoint::{KnownStandby, RequestSizes, Rival, Successor};
 
 /// The lag from which the copy is stale.
 pub const STALE_LAG: Duration = Duration::from_secs(30);
@@ -49,6 +49,9 @@ pub fn status(host: &impl Host) -> StatusResponse {
         (status.source_revision, status.lag_milliseconds) =
             (contact.source_revision, contact.lag.as_millis() as u64);
     }
+    (status.client_urls, status.limits) =
+        (state.client_urls(), Some(described_limits(host.settings().limits)));
+    status.source_limits = source_limits(following).map(described_limits);
     // The standbys of an independent copy must not inherit claims.
     let rivals = following.rivals.iter().filter(|_| following.detached_at() == 0);
     status.rivals = rivals.map(described).collect();
@@ -91,6 +94,12 @@ fn described_standby(standby: &KnownStandby, contact: &Contact) -> pb::Standby {
     (described.cluster_id, described.client_urls) = (standby.cluster, standby.urls.clone());
     (described.silent_milliseconds, described.has_reported) =
         (silence.as_millis() as u64, has_reported);
+    described
+}
+
+fn described_limits(limits: RequestSizes) -> pb::RequestLimits {
+    let mut described = pb::RequestLimits::default();
+    (described.bytes, described.txn_ops) = (limits.bytes, limits.txn_ops);
     described
 }
 

@@ -6,7 +6,7 @@ use crate::claims::Own;
 use crate::dialling::require_trusted;
 use crate::error::{Cause, Error};
 use crate::host::{Host, Kind};
-use crate::limits::warnings;
+use crate::limits::{lower_limits, warnings};
 use crate::rival_list;
 use crate::source::Source;
 use crate::state::{Progress, State, commit};
@@ -52,6 +52,7 @@ pub(crate) async fn take_over(
         cluster => format!("\n{}", candidate.own.describe_claim(cluster)),
     };
     let warnings = if following.standby().is_some() { warnings(host) } else { String::new() };
+    let warnings = warnings + &lower_limits(host);
     // A repeated command only corrects the URLs, and so keeps the history.
     if following.is_primary() && following.promoted_at() > 0 && !request.urls.is_empty() {
         if !request.is_dry_run {
@@ -74,7 +75,10 @@ pub(crate) async fn take_over(
     }
     if following.standby().is_none() {
         let common = take_back(host, following, &request.urls).await?;
-        return Ok(format!("Promoted with the data of revision {kept}. {}", loss(common)));
+        return Ok(format!(
+            "Promoted with the data of revision {kept}. {}{warnings}",
+            loss(common)
+        ));
     }
     commit(host, Step::TakeOver(true)).await?;
     // The leader does the rest.

@@ -200,17 +200,9 @@ fn add(
     let mut report = directory.update(&plan, renewal)?;
     // Only a warning, because a replacement may be urgent.
     report += &pairs::update_others(directory).unwrap_or_else(|why| format!("Warning: {why}.\n"));
-    let standbys = if plan.partners.is_empty() {
-        String::new()
-    } else {
-        format!(
-            "If this cluster is the primary, run at each standby:\n  raft-kv follow start {}\n",
-            plan.endpoints()
-        )
-    };
     Ok(format!(
         "{report}\nCopy {name}.bundle to its machine, and run `raft-kv setup install \
-         {name}.bundle` there as root.\nGive clients their new client.env, which lists the member.\n{lockout}{standbys}"
+         {name}.bundle` there as root.\nGive clients their new client.env, which lists the member.\n{lockout}"
     ))
 }
 

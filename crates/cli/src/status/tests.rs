@@ -238,6 +238,19 @@ fn only_a_current_standby_or_a_safe_primary_has_no_problem_of_following() {
 }
 
 #[test]
+fn limit_below_the_primarys_is_a_problem_and_one_above_it_is_a_note() {
+    fn set(survey: &mut Survey, own: u64) {
+        let status = follow(survey, 0).following.as_mut().unwrap();
+        status.limits.get_or_insert_default().txn_ops = own;
+        status.source_limits.get_or_insert_default().txn_ops = 128;
+    }
+    let screen = assert_finds(&["standby_refuses_clients"], |it| set(it, 127));
+    assert!(screen.contains("with --max-txn-ops=128"), "{screen}");
+    assert!(!assert_finds(&[], |it| set(it, 128)).contains("max-txn-ops"));
+    assert!(assert_finds(&[], |it| set(it, 129)).contains("is 129 here, and 128 at the primary"));
+}
+
+#[test]
 fn leaders_gap_and_a_failed_cleanup_are_notes() {
     fn add_gap(survey: &mut Survey, n: usize) {
         (0..3).for_each(|n| backup(survey, n, Backup::Running, 0));

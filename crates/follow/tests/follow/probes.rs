@@ -102,7 +102,7 @@ impl SimHost {
 
     fn lacks_source(&self) -> bool {
         let (state, probes) = (self.own().published.borrow(), self.own().probes.borrow());
-        let has_urls = !self.urls().is_empty() || !state.following().urls.is_empty();
+        let has_urls = !self.urls().is_empty() || state.following().has_urls();
         let is_lost =
             probes.failure.as_ref().is_some_and(|(_, since)| since.elapsed() >= LOST_TIME);
         state.following().is_stopped || self.probes_source() && (!has_urls || is_lost)

@@ -92,6 +92,25 @@ pub struct StatusResponse {
     /// The things that may affect clients, and that prevent nothing.
     #[prost(string, repeated, tag = "27")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The client URLs that the cluster's members advertise.
+    #[prost(string, repeated, tag = "28")]
+    pub client_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The limits of the responding member.
+    #[prost(message, optional, tag = "29")]
+    pub limits: ::core::option::Option<RequestLimits>,
+    /// The limits that the source of a standby or a detached copy has last
+    /// reported. May be absent if they equal this cluster's.
+    #[prost(message, optional, tag = "30")]
+    pub source_limits: ::core::option::Option<RequestLimits>,
+}
+/// The values of `--max-request-bytes` and `--max-txn-ops`.
+#[non_exhaustive]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RequestLimits {
+    #[prost(uint64, tag = "1")]
+    pub bytes: u64,
+    #[prost(uint64, tag = "2")]
+    pub txn_ops: u64,
 }
 #[non_exhaustive]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -5,6 +5,7 @@ mod commands;
 mod connections;
 mod etcd_releases;
 mod from_etcd;
+mod learning;
 mod logins;
 mod lost_writes;
 mod promotion_checks;

@@ -150,6 +150,8 @@ request_kinds! {
     Independence = 19, HISTORIES, Any, Following, |it: FollowChange| it.step.ok_or(Malformed);
     /// `raftkv.log.v1.RevokeCertificates`: all members refuse these certificates from now on.
     RevokeCertificates = 20, HISTORIES, Any, Cluster, ClusterCommand::Revoke;
+    /// `raftkv.log.v1.FollowChange`: a step that records the members and the limits of the source.
+    Learn = 21, SAFE_DEFAULTS, Any, Following, |it: FollowChange| it.step.ok_or(Malformed);
 }
 
 /// The members that may propose a kind.

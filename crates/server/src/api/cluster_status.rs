@@ -189,6 +189,7 @@ fn redact(part: &mut pb::MemberPart) {
         (shown.state, shown.lag_milliseconds) = (all.state, all.lag_milliseconds);
         shown.is_source_unwatched = all.is_source_unwatched;
         (shown.detached_revision, shown.is_trial) = (all.detached_revision, all.is_trial);
+        (shown.limits, shown.source_limits) = (all.limits, all.source_limits);
         shown.standbys = all.standbys;
         shown.standbys.iter_mut().for_each(|it| it.client_urls.clear());
         if !all.obstacles.is_empty() {

@@ -32,6 +32,7 @@ const FEATURES: &[(FeatureLevel, &str)] = &[
         FeatureLevel::HISTORIES,
         "`follow detach` and `withdraw`, and revocations without new bundles",
     ),
+    (FeatureLevel::SAFE_DEFAULTS, "a standby that learns its primary's members and limits"),
 ];
 
 impl Shared {

@@ -417,6 +417,9 @@ pub struct Following {
     /// The cluster had authentication before it first followed.
     #[prost(bool, tag = "31")]
     pub began_protected: bool,
+    /// Absent while the source has reported nothing beyond this cluster's settings.
+    #[prost(message, optional, tag = "32")]
+    pub learned: ::core::option::Option<Learned>,
 }
 /// Nested message and enum types in `Following`.
 pub mod following {
@@ -469,6 +472,16 @@ pub mod following {
             }
         }
     }
+}
+/// The facts that a Raft-KV source has reported about itself.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Learned {
+    /// The client URLs of its members.
+    #[prost(string, repeated, tag = "1")]
+    pub urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The largest request that it accepts.
+    #[prost(message, optional, tag = "2")]
+    pub limits: ::core::option::Option<RequestSizes>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KnownStandby {

@@ -243,7 +243,7 @@ pub struct RevokeCertificates {
 pub struct FollowChange {
     #[prost(
         oneof = "follow_change::Step",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28"
     )]
     pub step: ::core::option::Option<follow_change::Step>,
 }
@@ -320,7 +320,17 @@ pub mod follow_change {
         /// Ends the independence of a primary that was restored from a rehearsal's data, in this session.
         #[prost(uint64, tag = "27")]
         Rejoin(u64),
+        #[prost(message, tag = "28")]
+        Learn(super::Learn),
     }
+}
+/// Replaces `Following.learned`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Learn {
+    #[prost(uint64, tag = "1")]
+    pub session: u64,
+    #[prost(message, optional, tag = "2")]
+    pub learned: ::core::option::Option<crate::checkpoint::Learned>,
 }
 /// Replaces `Following.source_position`.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -340,7 +350,7 @@ pub struct SetRivals {
     pub session: u64,
     #[prost(message, repeated, tag = "2")]
     pub rivals: ::prost::alloc::vec::Vec<crate::checkpoint::Rival>,
-    /// If there are any, a primary instead removes these from its rivals and from `Following.urls`.
+    /// If there are any, a primary instead removes these from its rivals and from its source's URLs.
     #[prost(string, repeated, tag = "3")]
     pub dropped_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }

@@ -17,7 +17,8 @@ fn requests_and_values_beyond_the_own_limits_stop_a_promotion() {
         let source = Site::source(Kind::RaftKv, 1, None).await;
         let flags = ["--follow-relay", "--max-txn-ops=2", "--max-request-bytes=2000"];
         let mut own = source.start_follower(1, &flags).await;
-        assert!(!own.succeeds(DRY_RUN).await.contains("Warning"));
+        let result = own.succeeds(DRY_RUN).await;
+        assert!(result.matches("Warning").count() == 1 && result.contains("--max-txn-ops=128"));
         let root = own.client("root");
 
         put(&source.bob(), "key-long", &"v".repeat(3000)).await;

@@ -14,7 +14,9 @@ mod tests;
 use crate::state::auth::Auth;
 use crate::state::feature_level::FeatureLevel;
 use store::Revision;
-use wire::checkpoint::{KnownStandby, PartialCopy, RequestSizes, Rival, SourcePosition, Successor};
+use wire::checkpoint::{
+    KnownStandby, Learned, PartialCopy, RequestSizes, Rival, SourcePosition, Successor,
+};
 
 /// The revisions that a restore skips by default: more than a cluster can have made meanwhile.
 pub const SKIPPED_REVISIONS: i64 = 1_000_000_000;
@@ -47,6 +49,8 @@ pub struct Following {
     pub source: u64,
     /// The client URLs of the source or the successor, from a command or a switchover.
     pub urls: Vec<String>,
+    /// The members and the limits of the cluster at those URLs. New URLs discard them.
+    pub learned: Learned,
     /// Counts the connections to the source, and the changes of the role.
     pub session: u64,
     /// The id of the first attempt at a promotion.
@@ -267,6 +271,11 @@ impl Following {
         (self.source, self.was_fenced) == (0, false)
             && (view.revision().0, view.compacted(), view.lease_count()) == (1, -1, 0)
             && (auth.revision() == 1 || level >= FeatureLevel::HISTORIES)
+    }
+
+    /// Returns whether a member needs no `--follow` to find the source or the successor.
+    pub fn has_urls(&self) -> bool {
+        !self.urls.is_empty() || !self.learned.urls.is_empty()
     }
 
     /// Returns whether a standby has its own users instead of those of its source.

@@ -147,7 +147,7 @@ impl Shared {
             let follows = self.needs_source(&state) && following.difference().is_none();
             let is_full =
                 state.cluster.alarms.iter().any(|it| it.cause.kind() == AlarmKind::NoSpace);
-            let has_urls = !(following.urls.is_empty() && self.config.follow.urls.is_empty());
+            let has_urls = following.has_urls() || !self.config.follow.urls.is_empty();
             let vitals = FollowingVitals {
                 refuses_clients: follows && !is_full && self.check_following().is_err(),
                 lacks_source: following.is_stopped

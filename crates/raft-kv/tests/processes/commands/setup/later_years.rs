@@ -390,7 +390,6 @@ fn shared_name_and_revocation_reach_all_standbys() {
     let added = member("c2");
     site.setup(&format!("member {added} --dir c"), true, "b/b.bundle");
     assert!(site.read("b/b.bundle").contains(&added["c2=".len()..]));
-    site.setup(&format!("member {added} --dir c"), true, "raft-kv follow start https://");
     fs::write(site.path("c/settings.env"), "ETCD_MAX_REQUEST_BYTES=5000000").unwrap();
     site.setup("renew --force --dir b", true, "c/settings.env has other settings");
     site.setup("revoke root --dir b", false, "c/c.bundle");

@@ -53,6 +53,7 @@ impl Following {
             | Step::Rejoin(_)
             | Step::NoteStandby(_)
             | Step::ForgetStandby(_) => RequestKind::Independence,
+            Step::Learn(_) => RequestKind::Learn,
             _ => RequestKind::Follow,
         }
     }
@@ -85,6 +86,9 @@ impl Following {
             Step::Report(ref report) if report.session == self.session => self.report(report),
             Step::SetRivals(ref set) if set.session == self.session => {
                 return Some(self.set_rivals(set));
+            }
+            Step::Learn(ref learn) if learn.session == self.session => {
+                self.learned = learn.learned.clone().unwrap_or_default();
             }
             Step::NoteUserChange(_) if self.follows() || self.source == 0 => {
                 self.user_changes += 1;
@@ -211,7 +215,8 @@ impl Following {
         if set.dropped_urls.is_empty() {
             self.rivals.clone_from(&set.rivals);
         } else if self.is_primary() {
-            for urls in self.rivals.iter_mut().map(|it| &mut it.urls).chain([&mut self.urls]) {
+            let of_source = [&mut self.urls, &mut self.learned.urls];
+            for urls in self.rivals.iter_mut().map(|it| &mut it.urls).chain(of_source) {
                 urls.retain(|url| !set.dropped_urls.contains(url));
             }
             self.rivals.retain(|it| !it.urls.is_empty());

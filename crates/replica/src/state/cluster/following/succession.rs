@@ -10,7 +10,7 @@ use super::{
 use crate::state::feature_level::FeatureLevel;
 use raft::Index;
 use store::{Address, Store};
-use wire::checkpoint::{self as pb, PartialCopy, Successor};
+use wire::checkpoint::{self as pb, Learned, PartialCopy, Successor};
 use wire::log::{Attach, Promote, Start, StepDown};
 
 /// The changes that one entry undoes: a few milliseconds.
@@ -98,9 +98,7 @@ impl Following {
         if start.attach.is_some() && known > start.generation {
             self.abandoned_generation = known;
         }
-        if !start.urls.is_empty() {
-            self.urls.clone_from(&start.urls);
-        }
+        self.replace_urls(&start.urls);
         self.relays = if start.relays { Some(true) } else { self.relays };
         true
     }
@@ -129,6 +127,8 @@ impl Following {
         let Following { session, first_attempt, attempts, user_changes, .. } = *self;
         let Following { jumps, relays, discarded_at, began_protected, .. } = *self;
         let keeps_users = self.keeps_users();
+        // The cluster may respond only at its learned URLs by now.
+        let is_known = attach.source == self.counterpart();
         *self = Following {
             phase: Phase::Standby(Standby { partial, keeps_users, ..Standby::default() }),
             began_protected,
@@ -139,6 +139,7 @@ impl Following {
             user_changes,
             jumps,
             urls: std::mem::take(&mut self.urls),
+            learned: if is_known { std::mem::take(&mut self.learned) } else { Learned::default() },
             relays,
             discarded_at,
             ..Following::default()
@@ -258,10 +259,15 @@ impl Following {
             fenced.successor = Some(Successor { is_planned, ..successor });
             (self.is_stopped, self.obstacle) = (false, None);
         }
-        if !step.urls.is_empty() {
-            self.urls.clone_from(&step.urls);
-        }
+        self.replace_urls(&step.urls);
         true
+    }
+
+    /// Takes the URLs of a step, if it has any. The learned ones may be those of another cluster.
+    fn replace_urls(&mut self, urls: &[String]) {
+        if !urls.is_empty() {
+            (self.urls, self.learned) = (urls.to_vec(), Learned::default());
+        }
     }
 
     pub(super) fn fence(&mut self, id: u64) -> bool {

@@ -46,6 +46,7 @@ impl Shared {
             may_log_in_anywhere: follow.login.is_none()
                 || follow.verifies_source()
                 || self.published.load().cluster.auth.is_enabled(),
+            has_tls_flags: !follow.certificate_files.is_empty(),
             limits: RequestSizes { bytes, txn_ops },
             compacts: config.sizes.space.retention.is_some(),
         }

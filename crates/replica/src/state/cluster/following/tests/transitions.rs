@@ -93,6 +93,31 @@ fn repeated_step_down_keeps_the_successor_and_only_a_newer_one_replaces_it() {
 }
 
 #[test]
+fn learned_urls_last_until_other_urls_or_another_source_replace_them() {
+    let learned = Learned { urls: vec!["a2".into()], limits: Some(RequestSizes::default()) };
+    let learn = |session| Step::Learn(wire::log::Learn { session, learned: Some(learned.clone()) });
+    let keeps = |change: &dyn Fn(&mut Cluster) -> bool| {
+        let mut cluster = Cluster::standby();
+        assert!(!cluster.apply(learn(1)) && cluster.apply(learn(0)) && change(&mut cluster));
+        Following::from(pb::Following::from(&cluster.following)).has_urls()
+            && cluster.following.learned == learned
+    };
+    assert!(keeps(&|it| it.apply(Step::Detach(true)) && it.apply(it.start(true, 7))));
+    assert!(keeps(&|it| it.promote(1) && it.step_down(5, successor(9, false), "")));
+    assert!(!keeps(&|it| it.promote(1) && it.step_down(5, successor(9, false), "c")));
+    assert!(!keeps(
+        &|it| it.apply(Step::Start(Start { urls: vec!["c".into()], ..Start::default() }))
+    ));
+    assert!(!keeps(&|it| it.apply(Step::Attach(Attach {
+        source: 3,
+        revision: 1,
+        first_attempt: 20
+    }))));
+    let dropped = SetRivals { session: 1, rivals: Vec::new(), dropped_urls: learned.urls.clone() };
+    assert!(!keeps(&|it| it.promote(1) && it.apply(Step::SetRivals(dropped.clone()))));
+}
+
+#[test]
 fn fences_are_bounded_and_lifted_one_by_one() {
     let (mut cluster, ids) = (Cluster::new(Following::default()), 0..FENCES_MAX as u64);
     assert!(ids.clone().all(|id| cluster.apply(Step::Fence(id))));
