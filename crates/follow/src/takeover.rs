@@ -61,12 +61,10 @@ pub(crate) async fn take_over(
         return Ok(format!("This cluster was promoted already; only the URLs change.{claim}"));
     }
     if request.is_dry_run {
-        let contact = host.contact();
-        let age = format!(", which was current {} s ago", contact.lag.as_secs());
-        let age = if contact.source_revision > 0 && following.follows() { &age } else { "" };
         let common = Some(following.detached_at()).filter(|it| *it > 0).unwrap_or(kept);
+        let (age, own) = (describe_age(host, following), describe_own_writes(common, kept));
         return Ok(format!(
-            "Promotion would keep revision {kept}{age}. {}{claim}{warnings}",
+            "Promotion would keep revision {kept}{age}. {}{claim}{own}{warnings}",
             loss(common)
         ));
     }
@@ -202,6 +200,31 @@ async fn require_silence_at_peers(host: &impl Host, progress: Progress<'_>) -> R
         sleep(REPORT_POLL).await;
     }
     Ok(())
+}
+
+/// Describes the age of a standby's copy, if this member has reached the source.
+fn describe_age(host: &impl Host, following: &Following) -> String {
+    let contact = host.contact();
+    if contact.source_revision == 0 || !following.follows() {
+        return String::new();
+    }
+    format!(", which was current {} s ago", contact.lag.as_secs())
+}
+
+/// Names the revisions that a detached copy has made after the `common` one, and the way to undo them.
+fn describe_own_writes(common: i64, kept: i64) -> String {
+    if kept <= common {
+        return String::new();
+    }
+    let first = common + 1;
+    format!(
+        "\nWarning: this cluster is a detached copy. Revisions {first} to {kept} are its own writes, such \
+         as a test's. The promotion keeps them, and compacts the history from before them. To undo \
+         them first:\n  \
+         raft-kv get '' --prefix --keys-only --min-create-rev={first}   # delete these keys\n  \
+         raft-kv undelete '' --at={common} --overwrite\n\
+         Also undo its changes of users, roles, quotas and leases, which have no revisions."
+    )
 }
 
 fn describe_loss(kept: i64, skip: i64, is_withdrawn: bool) -> String {

@@ -94,6 +94,34 @@ fn detached_copy_takes_the_place_of_a_lost_source_only_by_a_promotion() {
 }
 
 #[test]
+fn failover_to_a_detached_copy_names_its_own_writes_and_commands_that_undo_them() {
+    const DRY_RUN: &str = "follow promote --source-lost --dry-run";
+    block_on(async {
+        let (mut production, copy) = pair(1, 1).await;
+        production.succeeds("put key-b second").await;
+        copy.succeeds("follow verify").await;
+        copy.succeeds("follow detach --yes").await;
+        production.kill();
+        assert!(!copy.succeeds(DRY_RUN).await.contains("own writes"));
+        for write in ["del key-a", "put key-b test", "put key-c test"] {
+            copy.succeeds(write).await;
+        }
+        let question = copy.succeeds(DRY_RUN).await;
+        assert!(question.contains("Revisions 4 to 6 are its own writes"), "{question}");
+        // The tests have no shell, which would pass the empty prefix.
+        let commands = question.lines().filter_map(|it| it.strip_prefix("  raft-kv "));
+        let commands = commands.map(|it| it.split('#').next().unwrap().replace("''", "key"));
+        let [list, undelete] = <[String; 2]>::try_from(Vec::from_iter(commands)).unwrap();
+        for key in copy.succeeds(&list).await.split_whitespace() {
+            copy.succeeds(&format!("del {key}")).await;
+        }
+        copy.succeeds(&format!("{undelete} --yes")).await;
+        copy.succeeds(FAIL_OVER).await;
+        assert_eq!(copy.succeeds("get key --prefix").await, "key-a\nfirst\nkey-b\nsecond\n");
+    });
+}
+
+#[test]
 fn restore_of_a_detached_copy_fences_the_old_primary_that_an_operator_names() {
     block_on(async {
         let (mut production, mut copy) = pair(1, 1).await;
