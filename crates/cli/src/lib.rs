@@ -46,6 +46,7 @@ mod fields;
 mod file_report;
 mod follow;
 mod import;
+mod job;
 mod json;
 mod keys;
 mod lease;

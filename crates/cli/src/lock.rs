@@ -2,25 +2,37 @@
 
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt;
-use std::pin::pin;
+use std::time::Duration;
 
 use bytes::Bytes;
 use proto::etcdserverpb::RangeResponse;
-use raft_kv_client::{self as client, Client, Error, Get, LockGuard};
-use rustix::process::{Pid, Signal, kill_process};
+use raft_kv_client::{self as client, Client, Error, Get, LockGuard, Txn};
+use rustix::process::Signal;
+use tokio::time::sleep;
 
 use crate::answer::Answer;
 use crate::arguments::{Elect, Lock};
 use crate::failure::Failure;
+use crate::job::Job;
 use crate::keys::bytes;
 use crate::session::Session;
 use crate::signals::Signals;
-use crate::stdio::print_error;
 
 /// The time-to-live of an election's lease, in seconds: etcdctl's.
 const ELECTION_TTL: i64 = 60;
 /// etcdctl's text for a lost lease.
 const SESSION_EXPIRED: &str = "session expired";
+/// The causes of a lost lock.
+const DELETED: &str = "its key was deleted or its lease revoked";
+const NOT_RENEWED: &str = "its lease was not renewed in time; a higher --ttl allows longer outages";
+/// The time between SIGTERM and SIGKILL is the TTL divided by this. It is taken from the time for
+/// which a holder can do without the cluster.
+const GRACE_PART: u32 = 5;
+const GRACE_MAX: Duration = Duration::from_secs(10);
+/// Time that is left of the lease at SIGKILL, in which the processes are found and exit.
+const KILL_TIME: Duration = Duration::from_millis(100);
+/// Longest sleep between two looks at the lease. Timers stop while the machine is suspended.
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Takes a lock, and keeps it until a signal, or for as long as a command runs.
 pub(crate) async fn lock(session: &Session, lock: Lock) -> Result<(), Failure> {
@@ -30,20 +42,21 @@ pub(crate) async fn lock(session: &Session, lock: Lock) -> Result<(), Failure> {
         return Err(Failure::arguments(usage));
     };
     let command: Vec<OsString> = args.skip_while(|word| word == "--").collect();
-    with_lock(session, client::Lock::new(name).ttl(lock.ttl), &command).await
+    with_lock(session, client::Lock::new(name), lock.ttl, &command).await
 }
 
 /// Waits for a lock, runs the command or else waits for a signal, and releases the lock.
 async fn with_lock(
     session: &Session,
     lock: client::Lock,
+    ttl: i64,
     command: &[OsString],
 ) -> Result<(), Failure> {
     let (client, signals) = (session.client()?, &mut Signals::catch()?);
     let signal = async {
         signals.next().await;
     };
-    let guard = match client.lock_until(lock, signal).await {
+    let guard = match client.lock_until(lock.ttl(ttl), signal).await {
         Ok(Some(guard)) => guard,
         Ok(None) => return Err(Failure::error("context canceled")),
         Err(Error::LockLost) => return Err(Failure::error(SESSION_EXPIRED)),
@@ -52,51 +65,81 @@ async fn with_lock(
     let done = if command.is_empty() {
         hold(session, &client, signals, &guard).await
     } else {
-        run(command, signals, &guard).await
+        let grace = Duration::from_secs(ttl.max(1).unsigned_abs()) / GRACE_PART;
+        run(command, &client, signals, &guard, grace.min(GRACE_MAX)).await
     };
     done.and(guard.unlock().await.map_err(Failure::from))
 }
 
-/// Runs the command that has the lock, with etcdctl's variables. It also gets the SIGTERM or SIGHUP that this program gets: whoever ends
-/// a service knows no other process. A terminal's ctrl-C goes to both.
+/// Runs the command that has the lock, with etcdctl's variables, and stops it if the lock is lost.
+///
+/// The command also gets the SIGTERM or SIGHUP that this program gets, because a service manager
+/// knows no other process. A terminal's ctrl-C goes to both.
 async fn run(
     command: &[OsString],
+    client: &Client,
     signals: &mut Signals,
     guard: &LockGuard,
+    grace: Duration,
 ) -> Result<(), Failure> {
     let [program, arguments @ ..] = command else { return Ok(()) };
+    let failed = |error| Failure::error(format!("command {command:?}: {error}"));
     let mut child = std::process::Command::new(program);
     child.args(arguments).env("ETCD_LOCK_REV", guard.fencing_token().to_string());
     child.env("ETCD_LOCK_KEY", String::from_utf8_lossy(guard.key()).into_owned());
-    let mut child = match child.spawn() {
-        Ok(child) => child,
-        Err(error) => return Err(Failure::error(format!("command {command:?}: {error}"))),
-    };
-    let id = Pid::from_child(&child);
-    // The lease is renewed meanwhile.
-    let mut ended = tokio::task::spawn_blocking(move || child.wait());
-    let (mut lost, mut has_lock) = (pin!(guard.lost()), true);
+    let mut job = Job::start(&mut child).map_err(failed)?;
+    let grace_left = || grace.min(guard.expires_in().saturating_sub(KILL_TIME));
+    let mut lost = std::pin::pin!(until_lost(guard, grace + KILL_TIME));
     let status = loop {
         tokio::select! {
-            status = &mut ended => break status,
+            biased;
+            cause = &mut lost => return Err(stop(&job, grace_left(), cause).await),
+            status = job.wait() => break status.map_err(failed)?,
             signal = signals.next() => if signal != Signal::INT {
-                let _ = kill_process(id, signal);
+                job.signal(signal);
             },
-            () = &mut lost, if has_lock => {
-                has_lock = false;
-                print_error("Warning: the lock was lost while the command is still running; another client may now hold it");
-            }
         }
     };
-    match status.map_err(std::io::Error::other).and_then(|status| status) {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => {
-            let signal = status.signal().map(|signal| 128 + signal);
-            let code = status.code().or(signal).and_then(|code| u8::try_from(code).ok());
-            Err(Failure::of_command(code.unwrap_or(1), status.to_string()))
-        }
-        Err(error) => Err(Failure::error(format!("command {command:?}: {error}"))),
+    if status.signal().is_some() {
+        // A shell that a signal ends leaves its children running, and the lock is released next.
+        job.stop(grace_left()).await;
+    } else if client.txn(Txn::new().when(guard.held())).await.is_ok_and(|it| !it.succeeded) {
+        // The command has exited before the loss was noticed, and may have run beside another.
+        return Err(stop(&job, grace_left(), DELETED).await);
     }
+    if status.success() {
+        return Ok(());
+    }
+    let code = status.code().or(status.signal().map(|signal| 128 + signal));
+    let code = code.and_then(|code| u8::try_from(code).ok());
+    Err(Failure::of_command(code.unwrap_or(1), status.to_string()))
+}
+
+/// Waits until the lock is lost, or its lease has only `notice` left. Returns the cause.
+async fn until_lost(guard: &LockGuard, notice: Duration) -> &'static str {
+    // A holder that is cut off hears of no loss, and must have stopped when the lease expires.
+    let expiring = async {
+        while let Some(left) = guard.expires_in().checked_sub(notice) {
+            sleep(left.min(EXPIRY_CHECK_INTERVAL)).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = expiring => NOT_RENEWED,
+        () = guard.lost() => DELETED,
+    }
+}
+
+/// Stops the command of a lost lock, and returns the error of `lock`.
+async fn stop(job: &Job, grace: Duration, cause: &str) -> Failure {
+    let result = match job.stop(grace).await.first() {
+        None => "The command was stopped, and may not have finished its work".to_owned(),
+        Some(process) => format!(
+            "The command's process {} belongs to another user, and still runs; kill it",
+            process.as_raw_nonzero()
+        ),
+    };
+    Failure::error(format!("the lock was lost, because {cause}. {result}"))
 }
 
 /// Shows a key, and waits for a signal while it is this program's.
@@ -132,7 +175,7 @@ pub(crate) async fn elect(session: &Session, elect: Elect) -> Result<(), Failure
         (Some(_), true) => Err(Failure::arguments("proposal given but -l is set")),
         (None, true) => observe(session, name).await,
         (Some(value), false) => {
-            with_lock(session, client::Lock::new(name).value(value).ttl(ELECTION_TTL), &[]).await
+            with_lock(session, client::Lock::new(name).value(value), ELECTION_TTL, &[]).await
         }
     }
 }

@@ -86,6 +86,11 @@ impl Lease {
         self.lives_until.has_changed().is_err() || self.lives_until.borrow().has_passed()
     }
 
+    /// Returns the time after which the lease may expire unless it is renewed again.
+    pub(crate) fn expires_in(&self) -> Duration {
+        self.lives_until.borrow().remaining()
+    }
+
     /// Revokes the lease and deletes its keys. If this fails, the lease still expires after its
     /// TTL.
     pub async fn revoke(self) -> Result<(), Error> {

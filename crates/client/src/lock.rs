@@ -155,6 +155,13 @@ impl LockGuard {
         }
     }
 
+    /// Returns the time after which the lock's lease may expire unless it is renewed again. Work that
+    /// takes time to stop should begin to stop before that. A revocation or a deleted key does not
+    /// change the result; only [`LockGuard::lost`] reports those.
+    pub fn expires_in(&self) -> Duration {
+        self.lease.expires_in()
+    }
+
     /// Replaces the value that others read with [`Client::lock_owner`].
     pub async fn set_value(&self, value: impl ToBytes) -> Result<(), Error> {
         let put = Put::new(&self.key, value).lease(self.lease.id());

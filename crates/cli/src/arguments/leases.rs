@@ -68,6 +68,10 @@ pub struct KeepAlive {
 The command gets the environment variables ETCD_LOCK_KEY and ETCD_LOCK_REV. The revision increases
 with each holder, so use it as a fencing token: the protected resource should reject older ones.
 
+If the lock is lost, the command and all processes that it has started get SIGTERM, and SIGKILL after
+a fifth of the TTL, at most 10 s. The exit status is then 1. If the lease cannot be renewed, both
+signals come before it expires.
+
 Write -- before a command that has flags. Without it, --endpoints, --ttl and the timeout and
 keepalive flags apply to the lock wherever they stand, unless the line already has them.
 Write the TLS and user flags before the command."

@@ -1,7 +1,7 @@
 //! The commands `lock` and `elect`, when signals come and members stand still.
 
 use std::io::{BufRead, BufReader};
-use std::process::{Child, Stdio};
+use std::process::{Child, ChildStdout, Stdio};
 use std::time::Duration;
 
 use proto::etcdserverpb::RangeRequest;
@@ -14,7 +14,7 @@ use crate::support::cluster::{Cluster, Kind};
 use crate::support::command::{BINARY, Run as _, isolated, raft_kv};
 use crate::support::kv::Connection;
 use crate::support::store::until;
-use crate::support::terminal::wait;
+use crate::support::terminal::{Terminal, wait};
 
 /// Longer than anything takes that does not wait for somebody.
 const LIMIT: Duration = Duration::from_secs(20);
@@ -200,5 +200,126 @@ fn holder_exits_when_its_key_is_deleted() {
         let key = until_locked(&mut holder).await;
         Client::new(cluster.endpoints()).unwrap().delete(key).await.unwrap();
         assert_eq!(wait(&mut holder).code(), Some(1));
+    });
+}
+
+/// A job with a child that reports SIGTERM, and an orphan in another session that ignores it. Each
+/// prints the id of a process that outlives its parent unless it gets a signal.
+const JOB: &str = r#"
+    setsid -f sh -c 'trap "" TERM; echo $$; exec sleep 100'
+    sh -c 'sleep 100 & trap "echo terminated; exit" TERM; echo $!; wait'
+    echo continued"#;
+
+/// A running `lock a` with [`JOB`].
+struct Holder {
+    process: Child,
+    output: BufReader<ChildStdout>,
+    sleepers: Vec<String>,
+}
+
+impl Holder {
+    fn start(endpoint: &str, ttl: u32) -> Holder {
+        let mut command = raft_kv(&format!("--endpoints={endpoint} lock --ttl={ttl} a -- sh -c"));
+        command.arg(JOB).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut process = command.spawn().unwrap();
+        let mut output = BufReader::new(process.stdout.take().unwrap());
+        let sleepers = (&mut output).lines().take(2).map(Result::unwrap).collect();
+        let holder = Holder { process, output, sleepers };
+        assert_eq!(holder.running(), 2);
+        holder
+    }
+
+    fn running(&self) -> usize {
+        // A zombie has no program.
+        self.sleepers
+            .iter()
+            .filter(|id| std::fs::exists(format!("/proc/{id}/exe")).unwrap_or(false))
+            .count()
+    }
+
+    /// Waits for `lock` to exit, and checks that it has stopped its job. Returns its code and error.
+    fn stopped(mut self) -> (Option<i32>, String) {
+        let code = wait(&mut self.process).code();
+        assert_eq!(self.running(), 0);
+        assert_eq!(std::io::read_to_string(self.output).unwrap(), "terminated\n");
+        (code, std::io::read_to_string(self.process.stderr.unwrap()).unwrap())
+    }
+}
+
+#[test]
+fn lost_lock_stops_all_processes_of_its_command_and_fails() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
+        let client = Client::new(cluster.endpoints()).unwrap();
+        for is_revoked in [true, false] {
+            let holder = Holder::start(&cluster.endpoints()[0], 10);
+            let kv = client.lock_owner("a").await.unwrap().unwrap();
+            match is_revoked {
+                true => drop(client.revoke_lease(kv.lease).await.unwrap()),
+                false => drop(client.delete(kv.key).await.unwrap()),
+            }
+            let (code, error) = holder.stopped();
+            assert!(code == Some(1) && error.contains("deleted or its lease revoked"), "{error}");
+        }
+    });
+}
+
+#[test]
+fn cut_off_holder_has_stopped_its_command_when_the_next_one_begins() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::under_test(), 3, &[]).await;
+        let (leader, endpoints) = (cluster.leader().await, cluster.endpoints());
+        let silent = (leader + 1) % 3;
+        let mut command = raft_kv(&format!("--endpoints={} lock --ttl=5 b", endpoints[silent]));
+        let mut without_command = command.stdout(Stdio::piped()).spawn().unwrap();
+        until_locked(&mut without_command).await;
+        let holder = Holder::start(&endpoints[silent], 5);
+        let client = Client::new(endpoints[leader].as_str()).unwrap();
+        cluster.members[silent].pause();
+        let _next = timeout(LIMIT, client.lock("a")).await.unwrap().unwrap();
+        assert_eq!(holder.running(), 0, "two holders run their commands");
+        cluster.members[silent].resume();
+        let (code, error) = holder.stopped();
+        assert!(code == Some(1) && error.contains("not renewed in time"), "{error}");
+        assert_eq!(wait(&mut without_command).code(), Some(1));
+    });
+}
+
+#[test]
+fn signal_that_ends_the_command_also_stops_its_children() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
+        let holder = Holder::start(&cluster.endpoints()[0], 10);
+        kill_process(Pid::from_child(&holder.process), Signal::TERM).unwrap();
+        assert_eq!(holder.stopped().0, Some(128 + Signal::TERM.as_raw()));
+    });
+}
+
+#[test]
+fn command_that_exits_just_after_the_loss_still_fails() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
+        let mut holder = lock_command(&cluster.endpoints());
+        let key = until_locked(&mut holder).await;
+        let lock = Pid::from_child(&holder);
+        kill_process(lock, Signal::STOP).unwrap();
+        Client::new(cluster.endpoints()).unwrap().delete(key).await.unwrap();
+        drop(holder.stdin.take());
+        kill_process(lock, Signal::CONT).unwrap();
+        assert_eq!(wait(&mut holder).code(), Some(1));
+    });
+}
+
+#[test]
+fn command_of_a_lock_reads_the_terminal_and_gets_its_interrupt() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
+        let mut command = isolated(BINARY);
+        command.endpoints(&cluster.endpoints()).words("lock a -- sed s/typed/read/");
+        let mut terminal = Terminal::run(&command);
+        terminal.type_keys("typed\n");
+        terminal.wait_for("read");
+        terminal.type_keys("\x03");
+        assert_eq!(terminal.wait().code(), Some(128 + Signal::INT.as_raw()));
     });
 }
