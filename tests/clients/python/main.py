@@ -13,6 +13,7 @@ import threading
 import time
 
 import pyetcd
+from lock import lock
 from pyetcd.events import DeleteEvent
 from pyetcd.exceptions import ConnectionFailedError, ConnectionTimeoutError, NoServerAvailableError
 
@@ -116,19 +117,23 @@ def renew(lease_id, enough):
         until_answered(lambda: list(client.refresh_lease(lease_id)))
 
 
-def lock(client):
-    """The second owner waits for the first."""
-    first = client.lock("lock", ttl=60)
-    assert until_answered(first.acquire)
-    second = connect().lock("lock", ttl=60)
-    waits = threading.Thread(target=until_answered, args=(second.acquire, None), daemon=True)
-    waits.start()
-    members_are_killed()
-    assert waits.is_alive(), "two own the lock"
-    assert until_answered(first.is_acquired)
-    until_answered(first.release)
+def locking(client):
+    """The second owner waits for the first, and gets a higher fencing token."""
+    tokens = []
+
+    def wait():
+        with lock(connect(), "lock", ttl=30) as token:
+            tokens.append(token)
+
+    with lock(client, "lock", ttl=30) as first:
+        waits = threading.Thread(target=wait, daemon=True)
+        waits.start()
+        while client.get_prefix_response("lock/").count < 2:
+            time.sleep(0.1)
+        members_are_killed()
+        assert not tokens, "two own the lock"
     waits.join()
-    assert until_answered(second.is_acquired)
+    assert tokens[0] > first, (first, tokens)
 
 
 def election(client):
@@ -159,5 +164,5 @@ def campaign(client, name):
 
 if __name__ == "__main__":
     with connect() as connected:
-        for step in (keys, watch, lease, lock, election):
+        for step in (keys, watch, lease, locking, election):
             step(connected)
