@@ -86,6 +86,12 @@ pub(crate) async fn compaction(session: &Session, compaction: Compaction) -> Res
 pub(crate) fn put_request(put: Put, stdin: bool) -> Result<client::Put, Failure> {
     let usage =
         || Failure::arguments("put command needs 1 argument and input from stdin or 2 arguments");
+    if put.args.len() > 2 {
+        return Err(Failure::arguments(format!(
+            "put takes a key and one value, but got {} arguments; put a value with spaces in quotes",
+            put.args.len()
+        )));
+    }
     let mut args = put.args.into_iter().map(bytes);
     let key = args.next().ok_or_else(usage)?;
     let value = match (args.next(), put.ignore_value) {
@@ -127,7 +133,7 @@ pub(crate) fn put_request(put: Put, stdin: bool) -> Result<client::Put, Failure>
 }
 
 pub(crate) fn get_request(get: Get) -> Result<client::Get, Failure> {
-    if get.args.is_empty() {
+    if get.args.is_empty() || get.args.len() > 2 {
         let text = "get command needs one argument as key and an optional argument as range_end";
         return Err(Failure::arguments(text));
     }
@@ -297,6 +303,14 @@ mod tests {
         for (line, code, message) in table {
             let failure = refusal(line);
             assert_eq!((failure.code(), failure.message()), (code, message), "{line}");
+        }
+    }
+
+    #[test]
+    fn surplus_words_are_refused() {
+        for (line, text) in [("put k hello world", "got 3 arguments"), ("get a b c", "range_end")] {
+            let failure = refusal(line);
+            assert!(failure.code() == 128 && failure.message().contains(text), "{failure:?}");
         }
     }
 

@@ -50,6 +50,7 @@ mod job;
 mod json;
 mod keys;
 mod lease;
+mod line_input;
 mod lock;
 mod member;
 mod member_gates;

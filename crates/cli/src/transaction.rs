@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, IsTerminal};
 use std::os::fd::AsFd;
 
-use clap::Parser;
+use clap::{CommandFactory as _, FromArgMatches as _};
 use go_values::unquote;
 use raft_kv_client::{Compare, Comparison, Op, Txn};
 
@@ -12,6 +12,7 @@ use crate::answer::Answer;
 use crate::arguments::{self, TxnLine};
 use crate::failure::Failure;
 use crate::keys;
+use crate::line_input::LineInput;
 use crate::session::Session;
 use crate::stdio::print_error;
 use crate::words::{is_blank, without_bom, words};
@@ -32,10 +33,9 @@ pub(crate) async fn txn(session: &Session, flags: arguments::Txn) -> Result<(), 
             Ok(())
         }
     };
-    // Byte by byte: what follows the transaction is the next command's of a script.
-    let input = input.as_fd().try_clone_to_owned().map(File::from);
+    let input = input.as_fd().try_clone_to_owned().map(File::from).and_then(LineInput::new);
     let input = input.map_err(|error| Failure::input(error.to_string()))?;
-    let txn = read(&mut BufReader::with_capacity(1, input), &mut prompt)?;
+    let txn = read(&mut BufReader::new(input), &mut prompt)?;
     let answer = session.client()?.txn(txn).await?;
     session.print(Answer::Txn(&answer).render(session.style())?)
 }
@@ -44,18 +44,18 @@ fn read(
     input: &mut impl BufRead,
     prompt: &mut impl FnMut(&str) -> Result<(), Failure>,
 ) -> Result<Txn, Failure> {
-    let mut txn = Txn::new();
+    let (mut txn, grammar) = (Txn::new(), &mut TxnLine::command());
     prompt("compares:")?;
     while let Some(line) = next_line(input, "compares")? {
         txn = txn.when(compare(&line).map_err(Failure::input)?);
     }
     prompt("success requests (get, put, del):")?;
     while let Some(line) = next_line(input, "success requests")? {
-        txn = txn.then(operation(&line)?);
+        txn = txn.then(operation(&line, grammar)?);
     }
     prompt("failure requests (get, put, del):")?;
     while let Some(line) = next_line(input, "failure requests")? {
-        txn = txn.or_else(operation(&line)?);
+        txn = txn.or_else(operation(&line, grammar)?);
     }
     Ok(txn)
 }
@@ -82,7 +82,11 @@ fn compare(line: &str) -> Result<Compare, String> {
     let (key, rest) = unquote(rest.trim_ascii_start()).ok_or_else(malformed)?;
     let rest = rest.strip_prefix(')').ok_or_else(malformed)?.trim_ascii_start();
     let (how, rest) = rest.split_once(is_blank).ok_or_else(malformed)?;
-    let (operand, _) = unquote(rest.trim_ascii_start()).ok_or_else(malformed)?;
+    let (operand, surplus) = unquote(rest.trim_ascii_start()).ok_or_else(malformed)?;
+    if !surplus.is_empty() {
+        let remedy = "write each condition on a line of its own";
+        return Err(format!("{} (text after the operand; {remedy})", malformed()));
+    }
     let how = match how {
         "=" => Comparison::Equal,
         "!=" => Comparison::NotEqual,
@@ -108,12 +112,14 @@ fn compare(line: &str) -> Result<Compare, String> {
 }
 
 /// Parses a put, get or del with its flags, as on the command line.
-fn operation(line: &str) -> Result<Op, Failure> {
+fn operation(line: &str, grammar: &mut clap::Command) -> Result<Op, Failure> {
     let words = words(line)?;
     if words.len() < 2 {
         return Err(Failure::input(format!("invalid txn compare request: {line}")));
     }
-    let parsed = TxnLine::try_parse_from(words)
+    let parsed = grammar
+        .try_get_matches_from_mut(words)
+        .and_then(|mut matches| TxnLine::from_arg_matches_mut(&mut matches))
         .map_err(|_| Failure::input(format!("invalid txn request: {line}")))?;
     match parsed {
         TxnLine::Put(put) => keys::put_request(put, false).map(Op::from),
@@ -181,6 +187,19 @@ mod tests {
     fn decimal_lease_id_is_refused_with_a_hint() {
         let message = parsed("lease(\"k\") = \"7587869753155676165\"\n").unwrap_err();
         assert!(message.contains("a lease ID is hexadecimal"), "{message}");
+    }
+
+    #[test]
+    fn surplus_words_of_any_line_are_refused() {
+        for (text, cause) in [
+            ("mod(\"a\") = \"1\" && mod(\"b\") = \"2\"\n\n\n\n", "text after the operand"),
+            ("val(\"a\") = \"{\"pool\": 25}\"\n\n\n\n", "text after the operand"),
+            ("\nput db {\"pool\": 25}\n\n\n", "put a value with spaces in quotes"),
+            ("\n\nget a b c\n\n", "get command needs one argument"),
+        ] {
+            let message = parsed(text).unwrap_err();
+            assert!(message.contains(cause), "{text:?}: {message}");
+        }
     }
 
     #[test]

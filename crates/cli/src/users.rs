@@ -91,11 +91,13 @@ pub(crate) async fn user(session: &Session, command: UserCommand) -> Result<(), 
 
 fn name_and_password(user: NewUser) -> Result<(String, Option<String>), Failure> {
     let name = user.name.0;
-    if user.no_password {
-        return Ok((name, None));
-    }
-    if let Some(password) = user.new_user_password.filter(|password| !password.0.is_empty()) {
-        return Ok((name, Some(password.0)));
+    match (user.new_user_password.filter(|password| !password.0.is_empty()), user.no_password) {
+        (Some(_), true) => {
+            return Err(Failure::arguments("give either --new-user-password or --no-password"));
+        }
+        (Some(password), false) => return Ok((name, Some(password.0))),
+        (None, true) => return Ok((name, None)),
+        (None, false) => {}
     }
     match name.split_once(':') {
         Some(("", _)) => Err(Failure::arguments("empty user name is not allowed")),

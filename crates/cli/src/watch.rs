@@ -23,6 +23,13 @@ pub(crate) const COMPACTED: &str = "etcdserver: mvcc: required revision has been
 
 pub(crate) async fn watch(session: &Session, watch: Watch) -> Result<(), Failure> {
     if watch.interactive {
+        let has_options = watch.prefix || watch.prev_kv || watch.progress_notify || watch.rev != 0;
+        if has_options || !watch.args.is_empty() || !watch.command.is_empty() {
+            return Err(Failure::arguments(
+                "watch --interactive takes keys, options and commands only from its input; write \
+                 them there, as in `watch KEY --prefix`",
+            ));
+        }
         return interactive(session).await;
     }
     let (never, progress) = watch::channel(());

@@ -81,3 +81,23 @@ fn restore_as_root_keeps_the_owner_and_start_names_a_file_of_root() {
         }
     });
 }
+
+#[test]
+fn words_that_a_command_would_drop_are_refused_before_any_change() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        for (words, remedy) in [
+            ("put greeting hello world", "in quotes"),
+            ("get a b c", "an optional argument as range_end"),
+            ("watch -i key", "only from its input"),
+            ("watch -i --prefix", "only from its input"),
+            ("watch -i -- echo", "only from its input"),
+            ("user add a --no-password --new-user-password=pw", "give either"),
+        ] {
+            assert_prints(&client(&cluster, words).await, false, &[remedy]);
+        }
+        for words in ["get greeting", "user list"] {
+            assert_eq!(stdout(client(&cluster, words).await), "");
+        }
+    });
+}
