@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use values::{Cache, Hold, ReadError, Unreadable};
 
-use crate::command::{KeyValue, LeaseId, Limits, Op, Range, Refusal, Revision, SortTarget, Txn};
+use crate::command::{KeyValue, LeaseId, Limits, Op, Range, Refusal, Revision, Txn};
 use crate::command_values::CommandValues;
 use crate::cost_limits::CostLimits;
 use crate::history::{History, PREFETCH};
@@ -456,16 +456,7 @@ pub(crate) fn has_filters(range: &Range) -> bool {
 }
 
 pub(crate) fn answer(record: &Record<'_>, range: &Range) -> KeyValue {
-    if !range.keys_only {
-        return record.key_value();
-    }
-    let mut kv = record.without_value();
-    // etcd 3.7 answers these from its index, which knows no leases, unless values were needed to
-    // sort by.
-    if range.sort_target != SortTarget::Value {
-        kv.lease = LeaseId(0);
-    }
-    kv
+    if range.keys_only { record.without_value() } else { record.key_value() }
 }
 
 pub(crate) fn change(record: &Record<'_>) -> Change {

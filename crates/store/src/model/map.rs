@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::command::{
-    Compare, CompareResult, CompareTarget, KeyValue, LeaseId, Operand, Range, SortOrder, SortTarget,
+    Compare, CompareResult, CompareTarget, KeyValue, Operand, Range, SortOrder, SortTarget,
 };
 use crate::outcome::RangeResult;
 
@@ -65,10 +65,6 @@ pub(super) fn read(map: &Map, range: &Range) -> RangeResult {
     if range.keys_only {
         for kv in &mut kvs {
             kv.value = Bytes::new().into();
-            // Only who has the values knows the leases.
-            if range.sort_target != SortTarget::Value {
-                kv.lease = LeaseId(0);
-            }
         }
     }
     RangeResult { kvs, more, count }

@@ -54,11 +54,11 @@ fn messages(step: &Step, ours: &Bytes, theirs: &Bytes) -> Option<String> {
     match step {
         Step::Range(range) => both::<pb::RangeResponse>(ours, theirs, |a, b| {
             mask_both(&mut a.header, &mut b.header);
-            forgive_ties(range, a, b);
+            forgive_range(range, a, b);
         }),
         Step::Txn(txn) => both::<pb::TxnResponse>(ours, theirs, |a, b| {
             mask_both(&mut a.header, &mut b.header);
-            forgive_ties_within(txn, a, b);
+            forgive_ranges_within(txn, a, b);
         }),
         Step::Put(_) => both::<pb::PutResponse>(ours, theirs, |a, b| {
             mask_both(&mut a.header, &mut b.header);
@@ -193,7 +193,7 @@ pub fn masked(header: &mut Option<pb::ResponseHeader>) {
     }
 }
 
-fn forgive_ties_within(txn: &pb::TxnRequest, a: &mut pb::TxnResponse, b: &mut pb::TxnResponse) {
+fn forgive_ranges_within(txn: &pb::TxnRequest, a: &mut pb::TxnResponse, b: &mut pb::TxnResponse) {
     let ops = if a.succeeded { &txn.success } else { &txn.failure };
     for ((op, a), b) in ops.iter().zip(&mut a.responses).zip(&mut b.responses) {
         match (&op.request, &mut a.response, &mut b.response) {
@@ -201,15 +201,23 @@ fn forgive_ties_within(txn: &pb::TxnRequest, a: &mut pb::TxnResponse, b: &mut pb
                 Some(Op::RequestRange(range)),
                 Some(Answer::ResponseRange(a)),
                 Some(Answer::ResponseRange(b)),
-            ) => forgive_ties(range, a, b),
+            ) => forgive_range(range, a, b),
             (
                 Some(Op::RequestTxn(inner)),
                 Some(Answer::ResponseTxn(a)),
                 Some(Answer::ResponseTxn(b)),
-            ) => forgive_ties_within(inner, a, b),
+            ) => forgive_ranges_within(inner, a, b),
             _ => {}
         }
     }
+}
+
+fn forgive_range(range: &pb::RangeRequest, a: &mut pb::RangeResponse, b: &mut pb::RangeResponse) {
+    // etcd 3.7 omits the leases of a range of keys only, unless it sorts by value.
+    if range.keys_only && range.sort_target != 4 && b.kvs.iter().all(|kv| kv.lease == 0) {
+        a.kvs.iter_mut().for_each(|kv| kv.lease = 0);
+    }
+    forgive_ties(range, a, b);
 }
 
 /// Go sorts no more keys than these by insertion, which keeps equal ones in order.
