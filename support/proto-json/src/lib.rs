@@ -1,15 +1,15 @@
 //! Converts the messages of the client API between JSON and protobuf, as etcd's gateway does.
 //!
-//! `prost-reflect` implements the mapping. This crate adds what a server needs around it: a
-//! [`Splitter`] that finds and bounds the objects in a request body before they are parsed, and a
-//! [`Writer`] that converts a response of any length piece by piece.
+//! A [`Splitter`] finds and bounds the objects in a request body, an [`Rpc`] converts each of them,
+//! and a [`Writer`] converts a response of any length piece by piece, with `prost-reflect`.
 //!
 //! `descriptors.bin` is generated from the `.proto` files, together with the crate `proto`.
 //!
 //! **Never**: does IO, or knows HTTP.
 
-mod fields;
+mod encoder;
 mod rpc;
+mod scalar;
 mod splitter;
 mod writer;
 

@@ -13,11 +13,8 @@ pub struct Splitter {
     scanned: usize,
     /// Objects and arrays that are open at that offset.
     depth: usize,
-    /// Commas and opening brackets in the object so far, which bound the number of its values.
-    values: usize,
     is_in_string: bool,
     bytes_max: usize,
-    values_max: usize,
 }
 
 /// The reason why a body cannot be split. Its remaining bytes are useless.
@@ -27,7 +24,7 @@ pub enum SplitError {
     NotAnObject,
     /// An object is nested more than [`Splitter::DEPTH_MAX`] levels deep.
     TooDeep,
-    /// An object has too many bytes or too many values.
+    /// An object has too many bytes.
     TooLarge,
 }
 
@@ -35,10 +32,9 @@ impl Splitter {
     /// The maximum nesting of objects and arrays, which is also that of the parser.
     pub const DEPTH_MAX: usize = 127;
 
-    /// Creates a splitter for objects of at most so many bytes and values. A parsed value takes
-    /// hundreds of bytes, so the length alone would not bound the parser's memory well.
-    pub fn new(bytes_max: usize, values_max: usize) -> Splitter {
-        Splitter { bytes_max, values_max, ..Splitter::default() }
+    /// Creates a splitter for objects of at most so many bytes.
+    pub fn new(bytes_max: usize) -> Splitter {
+        Splitter { bytes_max, ..Splitter::default() }
     }
 
     /// Appends the next bytes of the body.
@@ -71,12 +67,11 @@ impl Splitter {
     /// As soon as the bytes so far exceed a limit, or cannot be an object.
     pub fn next_object(&mut self) -> Result<Option<Vec<u8>>, SplitError> {
         let is_complete = self.scan()?;
-        if self.scanned - self.start > self.bytes_max || self.values > self.values_max {
+        if self.scanned - self.start > self.bytes_max {
             return Err(SplitError::TooLarge);
         }
         let object = is_complete.then(|| {
             let start = std::mem::replace(&mut self.start, self.scanned);
-            self.values = 0;
             self.buffer[start..self.scanned].to_vec()
         });
         // A stream must not keep the memory of its longest request.
@@ -103,9 +98,8 @@ impl Splitter {
                 _ if self.depth == 0 && SKIPPED.contains(&byte) => self.start = self.scanned,
                 _ if self.depth == 0 && byte != b'{' => return Err(SplitError::NotAnObject),
                 b'"' => self.is_in_string = true,
-                b',' => self.values += 1,
                 b'{' | b'[' if self.depth == Self::DEPTH_MAX => return Err(SplitError::TooDeep),
-                b'{' | b'[' => (self.depth, self.values) = (self.depth + 1, self.values + 1),
+                b'{' | b'[' => self.depth += 1,
                 b'}' | b']' if self.depth == 1 => {
                     self.depth = 0;
                     return Ok(true);
@@ -123,7 +117,7 @@ mod tests {
     use super::*;
 
     fn split(body: &str, piece_bytes: usize) -> Result<Vec<String>, SplitError> {
-        let (mut splitter, mut objects) = (Splitter::new(300, 200), Vec::new());
+        let (mut splitter, mut objects) = (Splitter::new(300), Vec::new());
         for piece in body.as_bytes().chunks(piece_bytes) {
             splitter.push(piece);
             while let Some(object) = splitter.next_object()? {
@@ -144,7 +138,7 @@ mod tests {
 
     #[test]
     fn beginning_of_an_object_does_not_keep_the_memory_of_the_last_one() {
-        let mut splitter = Splitter::new(100_000, 10);
+        let mut splitter = Splitter::new(100_000);
         splitter.push(format!("{{{}}}{{", " ".repeat(90_000)).as_bytes());
         assert!(splitter.next_object().unwrap().is_some());
         assert!(splitter.buffered_bytes() == 1 && splitter.buffer.capacity() < 100);
@@ -152,7 +146,7 @@ mod tests {
 
     #[test]
     fn reserved_buffer_does_not_grow_and_is_freed_on_request() {
-        let mut splitter = Splitter::new(100_000, 10);
+        let mut splitter = Splitter::new(100_000);
         splitter.push(b"{");
         splitter.reserve(70_001);
         splitter.unreserve();
@@ -170,7 +164,6 @@ mod tests {
             ("{}}".to_owned(), SplitError::NotAnObject),
             (format!("{{\"a\":{}", "[".repeat(127)), SplitError::TooDeep),
             (format!("{{\"a\":\"{}", "x".repeat(300)), SplitError::TooLarge),
-            (format!("{{{}", ",".repeat(200)), SplitError::TooLarge),
         ] {
             assert_eq!(split(&body, 50), Err(error), "{body}");
         }

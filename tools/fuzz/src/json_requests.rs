@@ -24,7 +24,7 @@ pub fn json_requests(input: &[u8]) {
 }
 
 fn split(body: &[u8], piece_bytes: usize) -> Vec<Result<Vec<u8>, SplitError>> {
-    let (mut splitter, mut objects) = (Splitter::new(usize::MAX, usize::MAX), Vec::new());
+    let (mut splitter, mut objects) = (Splitter::new(usize::MAX), Vec::new());
     for piece in body.chunks(piece_bytes) {
         splitter.push(piece);
         while let Some(object) = splitter.next_object().transpose() {

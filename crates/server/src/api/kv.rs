@@ -9,7 +9,8 @@ use super::subjects;
 use super::values::{after_check, read_for};
 use super::writes::{Answer, unexpected};
 use crate::base::limits::{
-    ANSWER_PIECE_BYTES, RANGE_STREAM_FIRST_KEYS, RANGE_STREAM_PART_BYTES, TXN_STEPS_DECODED_MAX,
+    ANSWER_PIECE_BYTES, RANGE_STREAM_FIRST_KEYS, RANGE_STREAM_PART_BYTES, SHORT_TXN_STEPS_MAX,
+    TXN_STEPS_DECODED_MAX,
 };
 use crate::node::health::describe;
 use crate::node::shared::Shared;
@@ -148,7 +149,11 @@ impl Shared {
         actor: &Actor,
         message: &mut Bytes,
     ) -> Result<(Txn, Consistency), Status> {
-        if steps(message) > TXN_STEPS_DECODED_MAX {
+        let (steps, longest_list) = size(message);
+        // A short one is decoded even with too long a list, because another error may come first.
+        if steps > TXN_STEPS_DECODED_MAX
+            || steps > SHORT_TXN_STEPS_MAX && longest_list > self.config.txn_ops_max
+        {
             return Err(status::refused(&Refusal::TooManyOps));
         }
         let request: pb::TxnRequest = decode_sound(message)?;
@@ -325,23 +330,33 @@ fn checked_range(message: Bytes) -> Result<(Range, Consistency), Status> {
 /// Counts the conditions, operations and nested transactions in the bytes of a transaction, without decoding
 /// them. Stops soon after [`TXN_STEPS_DECODED_MAX`], and at bytes that cannot be read.
 pub(super) fn steps(txn: &[u8]) -> usize {
+    size(txn).0
+}
+
+/// Returns the [`steps`] of a transaction, and the length of its longest list among them.
+fn size(txn: &[u8]) -> (usize, usize) {
     /// Numbers of the fields of `TxnRequest` and `RequestOp` that hold steps.
     const COMPARE: u32 = 1;
     const TXN: u32 = 4;
-    let (mut steps, mut txns) = (0, vec![txn]);
+    let (mut steps, mut longest_list, mut txns) = (0, 0, vec![txn]);
     while let Some(txn) = txns.pop() {
+        let mut lists = [0; 4];
         for (number, step) in proto::fields(txn) {
             steps += 1;
+            if let Some(len) = lists.get_mut(number as usize) {
+                *len += 1;
+                longest_list = longest_list.max(*len);
+            }
             if number != COMPARE {
                 let nested = proto::fields(step).filter(|(number, _)| *number == TXN);
                 txns.extend(nested.map(|(_, txn)| txn).take(TXN_STEPS_DECODED_MAX + 1));
             }
             if steps.max(txns.len()) > TXN_STEPS_DECODED_MAX {
-                return steps.max(txns.len());
+                return (steps.max(txns.len()), longest_list);
             }
         }
     }
-    steps
+    (steps, longest_list)
 }
 
 /// Returns whether every range of the transaction is serializable. A transaction without ranges is not: its
@@ -370,7 +385,7 @@ mod tests {
         let nested = op(Request::RequestTxn(inner));
         let failure = vec![nested, put.clone()];
         let txn = pb::TxnRequest { success: vec![put; 7], failure, ..Default::default() };
-        assert_eq!(steps(&txn.encode_to_vec()), 7 + 2 + 5 + 3);
+        assert_eq!(size(&txn.encode_to_vec()), (7 + 2 + 5 + 3, 7));
         // Two bytes each: a condition, an operation, a transaction in an operation.
         let (conditions, operations) = ([0x0a, 0].repeat(1 << 20), [0x12, 0].repeat(1 << 20));
         let mut transactions = vec![0x12, 0x80, 0x80, 0x80, 0x01];

@@ -375,8 +375,6 @@ pub const REQUEST_ARRIVAL_TIMEOUT: Duration = Duration::from_secs(120);
 pub const GZIP_MEMBERS_MAX: usize = 16;
 /// Bytes of JSON that a request may have for each byte of the longest message. Base64 takes 4/3.
 pub const JSON_BYTES_PER_MESSAGE_BYTE: usize = 2;
-/// Values in the JSON of a request. Parsing takes up to 400 bytes of memory for each.
-pub const JSON_VALUES_MAX: usize = 200_000;
 /// The longest line of a JSON stream that is collected, so that it leaves as one HTTP chunk.
 pub const JSON_LINE_BYTES_MAX: usize = 16 << 20;
 /// Time for which the unread rest of a gateway request is discarded, before it is reset.
@@ -467,6 +465,8 @@ pub const HELD_KEYS_MIN: u64 = 200_000;
 /// Maximum number of compares and operations in a transaction. Checked before decoding, which takes a
 /// hundred times the memory of its bytes.
 pub const TXN_STEPS_DECODED_MAX: usize = store::CostLimits::SLICED_STEPS_MAX;
+/// Number of them beyond which `--max-txn-ops` is checked before decoding too.
+pub const SHORT_TXN_STEPS_MAX: usize = 1000;
 /// Keys that a write may visit without waiting for its turn: some 50 us of every member's time.
 pub const COSTLY_WRITE_KEYS_MIN: u64 = 256;
 /// Keys that costly writes in the log may visit together, or one of them alone. One may take 10 ms or so of

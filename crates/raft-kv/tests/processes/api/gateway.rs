@@ -121,7 +121,6 @@ fn bad_requests_are_refused_and_leave_the_connection_usable() {
             (put("k", vec![0; 200_000]).to_string(), 400, "request is too large"),
             (put("k", vec![0; 700_000]).to_string(), 429, "larger than max"),
             (put("k", vec![0; 6_000_000]).to_string(), 413, "--max-request-bytes"),
-            (format!("{{\"x\":[{}0]}}", "0,".repeat(200_000)), 413, "200000 values"),
         ] {
             let (status, error) = http.post("/v3/kv/put", &body);
             let message = error["message"].as_str().unwrap();
@@ -315,5 +314,89 @@ fn watcher_that_keeps_up_gets_one_revision_in_each_response() {
             assert_eq!(result["events"].as_array().unwrap().len(), 1, "{result}");
             assert_eq!(result["header"]["revision"], revision.to_string());
         }
+    });
+}
+
+#[test]
+fn misspelt_transaction_is_refused_and_writes_nothing() {
+    block_on(async {
+        let (_cluster, endpoint) = member(&[]).await;
+        let mut http = Http::new(&endpoint);
+        let write = json!([{"request_put": put("k", "v")}]);
+        for (txn, name) in [
+            (json!({"compares": [{"key": "aw==", "version": 1}], "success": write}), "compares"),
+            (json!({"compare": [{"key": "aw==", "vesion": 1}], "success": write}), "vesion"),
+            (json!({"compare": [{"key": "aw==", "result": "NE"}], "success": write}), "NE"),
+            (json!({"success": [{"request_txn": {"if": [], "success": write}}]}), "if"),
+        ] {
+            let (status, error) = http.post("/v3/kv/txn", &txn);
+            let names_it = error["message"].as_str().unwrap().contains(&format!("{name:?}"));
+            assert!(status == 400 && names_it, "{txn}: {error}");
+        }
+        assert_eq!(keys(&mut http), Value::Null);
+    });
+}
+
+/// Has the shapes of the requests of Patroni 4.1, lua-resty-etcd with APISIX, and etcd3gw 2.8.
+#[test]
+fn transactions_and_enums_of_known_programs_are_served() {
+    block_on(async {
+        let (_cluster, endpoint) = member(&[]).await;
+        let (mut http, key, value) = (Http::new(&endpoint), base64("k"), base64("v"));
+        http.ok("/v3/lease/grant", json!({"ID": 7, "TTL": 600}));
+        let put = json!({"request_put": {"key": key, "value": value, "lease": "7"}});
+        let lua_put = json!({"requestPut": {"key": key, "value": value}});
+        let delete = json!({"request_delete_range": {"key": key}});
+        let patroni_create = json!({"success": [put],
+            "compare": [{"key": key, "target": "CREATE", "create_revision": "0"}]});
+        for txn in [
+            patroni_create.clone(),
+            json!({"compare": [{"key": key, "target": "VALUE", "value": value}],
+                "success": [put], "failure": [{"request_txn": patroni_create}]}),
+            json!({"compare": [{"key": key, "target": "MOD", "mod_revision": "3"}],
+                "success": [delete]}),
+            // lua-resty-etcd's `setnx`, and APISIX's `atomic_set`.
+            json!({"compare": [{"key": key, "target": "CREATE", "createRevision": 0}],
+                "success": [lua_put]}),
+            json!({"compare": [{"key": key, "target": "MOD", "result": "EQUAL", "mod_revision": "5"}],
+                "success": [lua_put]}),
+            // etcd3gw releases and takes a lock.
+            json!({"compare": [{"key": key, "result": "EQUAL", "target": "VALUE", "value": value}],
+                "success": [delete], "failure": []}),
+            json!({"compare": [{"key": key, "result": "EQUAL", "target": "CREATE", "create_revision": 0}],
+                "success": [put], "failure": [{"request_range": {"key": key}}]}),
+            json!({"success": [{"request_put": {"key": key, "lease": 7, "own_field": 1}}]}),
+        ] {
+            assert_eq!(http.ok("/v3/kv/txn", &txn)["succeeded"], true, "{txn}");
+        }
+        let range =
+            json!({"key": key, "sort_order": 0, "sort_target": 0, "keys_only": true, "x": 1});
+        assert_eq!(http.ok("/v3/kv/range", range)["kvs"][0]["lease"], "7");
+        for filters in [json!([]), json!(["NOPUT", "NODELETE"])] {
+            let mut watch = Http::new(&endpoint);
+            watch.send(
+                "POST /v3/watch",
+                json!({"create_request": {"key": key, "filters": filters}}),
+            );
+            assert_eq!((watch.status(), &watch.line()["result"]["created"]), (200, &json!(true)));
+        }
+    });
+}
+
+#[test]
+fn refused_transactions_of_many_operations_stay_within_a_small_memory_limit() {
+    block_on(async {
+        let (cluster, endpoint) = member(&["--memory-limit=64MiB"]).await;
+        let before = cluster.members[0].peak_memory();
+        let txn = json!({"success": vec![json!({"request_put": {}}); 99_000]}).to_string();
+        let send = || Http::new(&endpoint).post("/v3/kv/txn", &txn).0;
+        let statuses = std::thread::scope(|scope| {
+            [(); 16].map(|()| scope.spawn(send)).map(|it| it.join().unwrap())
+        });
+        // The budget for requests may refuse some before they are converted.
+        assert!(statuses.contains(&400), "{statuses:?}");
+        assert!(statuses.iter().all(|it| [400, 429].contains(it)), "{statuses:?}");
+        let growth = cluster.members[0].peak_memory() - before;
+        assert!(growth < 32 << 20, "{growth}");
     });
 }

@@ -1,6 +1,5 @@
 //! Errors as the gateway reports them: an HTTP status, and a JSON object with the gRPC status.
 
-use crate::base::limits::JSON_VALUES_MAX;
 use crate::rpc::http_response::{JSON, response};
 use bytes::Bytes;
 use http::{Response, StatusCode};
@@ -77,10 +76,9 @@ pub(super) fn unsplittable(error: &SplitError, bytes_max: usize) -> Status {
         SplitError::TooDeep => {
             format!("{INVALID}: nested more than {} levels deep", Splitter::DEPTH_MAX)
         }
-        SplitError::TooLarge => format!(
-            "{TOO_LARGE}; the limits are {bytes_max} bytes (see --max-request-bytes) and \
-             {JSON_VALUES_MAX} values"
-        ),
+        SplitError::TooLarge => {
+            format!("{TOO_LARGE}; the limit is {bytes_max} bytes (see --max-request-bytes)")
+        }
     })
 }
 

@@ -3,7 +3,7 @@
 use super::errors::{unparsable, unsplittable};
 use super::request_body::RequestBody;
 use crate::base::limits::{
-    INLINE_CONVERSION_BYTES_MAX, JSON_BYTES_PER_MESSAGE_BYTE, JSON_VALUES_MAX, STREAM_WINDOW_BYTES,
+    INLINE_CONVERSION_BYTES_MAX, JSON_BYTES_PER_MESSAGE_BYTE, STREAM_WINDOW_BYTES,
 };
 use crate::base::workers::Length;
 use crate::net::connections::budget::ConnectionBudget;
@@ -47,7 +47,7 @@ impl JsonSource {
             announced_bytes: announced_bytes.filter(|_| !rpc.streams_requests()),
             rpc,
             message_bytes_max,
-            splitter: Splitter::new(json_bytes_max(message_bytes_max), JSON_VALUES_MAX),
+            splitter: Splitter::new(json_bytes_max(message_bytes_max)),
             backlog: Backlog::default(),
             budget: Arc::clone(budget),
             conversion: None,
