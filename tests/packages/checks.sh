@@ -42,11 +42,12 @@ missing_or_invalid_settings_fail_without_restart() {
     [ -z "$(on m1 ls /var/lib/raft-kv)" ]
 }
 
-# Without certificates to reload, SIGHUP ends the member.
-plain_member_restarts_after_hangup_without_its_first_settings() {
+plain_member_survives_hangup_and_restarts_without_its_first_settings() {
     on m1 "echo ETCD_INITIAL_CLUSTER=default=http://localhost:2380 >$settings"
     on m1 "systemctl start raft-kv && : >$settings"
-    on m1 "kill -HUP $(property m1 MainPID)"
+    on m1 "kill -HUP $(property m1 MainPID) && raft-kv put key value"
+    has m1 NRestarts 0
+    on m1 "kill -KILL $(property m1 MainPID)"
     wait_until has m1 NRestarts 1
     wait_until has m1 ActiveState active
     on m1 'systemctl stop raft-kv && rm -r /var/lib/raft-kv'
@@ -213,7 +214,7 @@ checks=(
     installation_starts_nothing
     etcd_can_be_installed_beside
     missing_or_invalid_settings_fail_without_restart
-    plain_member_restarts_after_hangup_without_its_first_settings
+    plain_member_survives_hangup_and_restarts_without_its_first_settings
     founder_uses_a_registry
     member_starts_once_its_certificate_appears
     cluster_forms

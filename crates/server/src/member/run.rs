@@ -32,6 +32,10 @@ pub fn run(
     arguments: impl IntoIterator<Item = std::ffi::OsString>,
     commit: Option<&'static str>,
 ) -> ExitCode {
+    // Log rotation and reloads send SIGHUP at any time, also to a member that has no files to reload.
+    if let Err(error) = signal_hook::flag::register(signal_hook::consts::SIGHUP, Arc::default()) {
+        return refuse(EXIT_FAILURE, &format!("cannot install a signal handler: {error}"));
+    }
     let mut words = Vec::new();
     for word in arguments {
         match word.into_string() {

@@ -1,13 +1,16 @@
 //! Checks the messages that a service manager such as systemd gets from a member: ready, alive, and
 //! stopping (`sd_notify(3)`); and how the member stops.
 
+use std::io::Write as _;
 use std::net::TcpStream;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use crate::support::block_on;
-use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT};
+use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
 use crate::support::kv::answers;
 
 /// Returns the next message, skipping keep-alives unless they are asked for.
@@ -88,5 +91,30 @@ fn a_member_that_stops_accepts_nobody() {
             std::thread::sleep(Duration::from_millis(5));
         }
         assert!(member.is_running(), "it refuses connections before it ends");
+    });
+}
+
+#[test]
+fn hangup_ends_no_member_while_it_starts_or_serves() {
+    block_on(async {
+        let mut cluster = Cluster::new(Kind::RaftKv, 1, &[]);
+        // The start waits until its configuration is written to this pipe.
+        let path = cluster.folder().join("config.yaml");
+        rustix::fs::mkfifoat(rustix::fs::CWD, &path, rustix::fs::Mode::RWXU).unwrap();
+        let member = &mut cluster.members[0];
+        let settings = member.flags.iter().map(|flag| flag[2..].replacen('=', ": ", 1) + "\n");
+        let settings: String = settings.collect();
+        member.flags = vec![format!("--config-file={}", path.display())];
+        member.wrapper = ["env", "--default-signal=HUP"].map(str::to_owned).to_vec();
+        member.start();
+        let process = Pid::from_raw(member.process_id().cast_signed()).unwrap();
+        let mut file = std::fs::File::options().write(true).open(path).unwrap();
+        kill_process(process, Signal::HUP).unwrap();
+        file.write_all(settings.as_bytes()).unwrap();
+        drop(file);
+        wait_until_member_serves(member).await;
+        kill_process(process, Signal::HUP).unwrap();
+        assert!(answers(&member.endpoint()).await);
+        assert!(member.terminate().success());
     });
 }
