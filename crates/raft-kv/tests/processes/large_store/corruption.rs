@@ -9,6 +9,7 @@ use tonic::Code;
 use super::*;
 use crate::support::archive::status;
 use crate::support::command::run;
+use crate::support::http1::Http;
 
 /// Starts a cluster whose values are all in data files, and in no log.
 async fn start_with_files(size: usize, data: Data) -> Cluster {
@@ -130,6 +131,32 @@ fn value_that_no_member_has_fails_only_its_own_reads_until_it_is_overwritten() {
         stdout(client(&cluster, "defrag").await);
         assert_eq!(connection.range(all_keys()).await.unwrap().kvs.len(), 200);
         assert_eq!(sum(&cluster.members[0], &["raftkv_values_lost"]), 0.0);
+    });
+}
+
+#[test]
+fn list_that_meets_a_corrupt_value_after_its_start_names_the_cause() {
+    block_on(async {
+        let data = Data { keys: 400, value_bytes: 100_000 };
+        let mut cluster = start_with_files(1, data).await;
+        let member = &mut cluster.members[0];
+        member.terminate();
+        // Too little for a cache of all values.
+        member.set_flag("memory-limit", "64MiB");
+        member.start();
+        wait_until_member_serves(member).await;
+        flip(member, &data.value(70));
+        let mut http = Http::new(&member.endpoint());
+        http.send("POST /v3/kv/range", r#"{"key": "AA==", "range_end": "AA=="}"#);
+        assert_eq!(http.status(), 200);
+        let chunks = std::io::read_to_string(http.socket).unwrap();
+        let last = chunks.lines().rfind(|line| !line.is_empty()).unwrap();
+        assert!(last.starts_with(r#"{"error":"#) && last.contains("key0000070"), "{last:.200}");
+        let error = connect(member).range(all_keys()).await.unwrap_err();
+        assert!(
+            error.code() == Code::DataLoss && error.message().contains("key0000070"),
+            "{error}"
+        );
     });
 }
 

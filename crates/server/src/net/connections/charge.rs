@@ -49,6 +49,15 @@ impl Charge {
     pub fn hold(self, bytes: impl AsRef<[u8]> + Send + 'static) -> Bytes {
         Bytes::from_owner(Held { bytes, _with: self })
     }
+
+    /// Does the same, and returns a receiver that closes when the charge ends.
+    pub fn hold_and_report(
+        self,
+        bytes: impl AsRef<[u8]> + Send + 'static,
+    ) -> (Bytes, oneshot::Receiver<()>) {
+        let (taken, receiver) = oneshot::channel();
+        (Bytes::from_owner(Held { bytes, _with: (self, taken) }), receiver)
+    }
 }
 
 impl Drop for Charge {
@@ -100,8 +109,8 @@ impl Pacer {
         if !self.is_paced {
             return charge.hold(bytes);
         }
-        let (taken, last) = oneshot::channel::<()>();
+        let (bytes, last) = charge.hold_and_report(bytes);
         self.last = Some(last);
-        Bytes::from_owner(Held { bytes, _with: (charge, taken) })
+        bytes
     }
 }

@@ -17,6 +17,7 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use tokio::sync::oneshot;
 use tonic::Status;
 
 /// The body of a response. Dropping it cancels the call.
@@ -36,6 +37,8 @@ pub struct JsonBody {
     must_yield: bool,
     /// Whether the line with an error was sent, which is the last one.
     has_failed: bool,
+    /// The error that aborts the response, once the receiver shows that its cause was sent.
+    abortion: Option<(Status, oneshot::Receiver<()>)>,
 }
 
 impl JsonBody {
@@ -51,6 +54,7 @@ impl JsonBody {
             collected: None,
             must_yield: false,
             has_failed: false,
+            abortion: None,
         };
         (body.protobuf.sink(), body)
     }
@@ -136,6 +140,12 @@ impl hyper::body::Body for JsonBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        if let Some((status, sent)) = &mut self.abortion {
+            let _ = ready!(Pin::new(sent).poll(context));
+            let status = status.clone();
+            self.abortion = None;
+            return Poll::Ready(Some(Err(status)));
+        }
         if self.has_failed {
             return Poll::Ready(None);
         }
@@ -146,7 +156,14 @@ impl hyper::body::Body for JsonBody {
                 self.has_failed = true;
                 Ok(error_line(&status).into())
             }
-            Err(status) => Err(status),
+            Err(status) if self.rpc.streams_responses() => Err(status),
+            // The cause follows the unfinished object, which no parser can then take for a result.
+            Err(status) => {
+                let line = format!("\n{}", error_line(&status));
+                let (line, sent) = self.budget.charge(line.len()).hold_and_report(line);
+                self.abortion = Some((status, sent));
+                Ok(line)
+            }
         };
         Poll::Ready(Some(next.map(Frame::data)))
     }
