@@ -48,7 +48,7 @@ pub(super) async fn read_for<T: HasValues + Send + 'static>(
     if bytes == 0 {
         return Ok(part);
     }
-    let _charge = Arc::clone(&responses.budget).acquire(responses.resource(), bytes).await;
+    let _charge = responses.acquire(responses.resource(), bytes).await;
     let read = move |_: &dyn Fn() -> bool| part.read_values(Purpose::Scan).map(|()| part);
     responses.budget.on_disk(Purpose::Scan, read).await
 }

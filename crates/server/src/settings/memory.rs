@@ -32,6 +32,8 @@ pub struct MemoryBudgets {
     pub responses: usize,
     /// Requests, from their first byte until their response. Large ones get as much again.
     pub requests: usize,
+    /// The largest request, and so the largest value. This is no budget.
+    pub request_bytes_max: usize,
     /// Calls that last until their clients end them.
     pub lasting_calls: usize,
     /// Writes that are not yet applied and on the disk.
@@ -115,6 +117,7 @@ impl MemoryBudgets {
             connections: part(4, isize::MAX as usize / 2),
             responses: part(8, ALL_UNSENT_BYTES_MAX).max(request),
             requests: part(8, ALL_REQUEST_BYTES_MAX).max(2 * request),
+            request_bytes_max: request,
             lasting_calls: part(16, ALL_LASTING_BYTES_MAX),
             admitted: part(16, ADMITTED_BYTES_MAX),
             inflight: part(64, INFLIGHT_BYTES_MAX),

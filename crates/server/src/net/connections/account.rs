@@ -308,9 +308,13 @@ impl Account {
     /// Returns whether the user may have so many more bytes in spite of a shortage. That can shrink a
     /// budget to the holding of another user, whose calls may not release it for long.
     pub fn is_within_user_minimum(&self, resource: Resource, bytes: usize) -> bool {
-        let (user, _) = self.holdings(resource);
+        let ((user, _), minimum) = (self.holdings(resource), self.shares.user_minimum(resource));
+        // A value is read whole, and may exceed the minimum of a small budget.
+        let is_one_value = matches!(resource, Resource::Responses | Resource::Events)
+            && user <= minimum / 2
+            && bytes <= self.shares.value_bytes_max;
         resource != Resource::Connections
-            && user.saturating_add(bytes) <= self.shares.user_minimum(resource)
+            && (user.saturating_add(bytes) <= minimum || is_one_value)
             && self.shares.has_minimums_left(resource, bytes)
     }
 

@@ -101,6 +101,8 @@ impl Level {
 pub struct Shares {
     pub(super) used: Amounts,
     max: Amounts,
+    /// The bytes of the largest value.
+    pub(super) value_bytes_max: usize,
     pub(super) before_a_response: AtomicUsize,
     /// Whether a named user has ever had a connection.
     pub(super) has_seen_user: AtomicBool,
@@ -129,6 +131,7 @@ impl Shares {
         let shares = Shares {
             used,
             max,
+            value_bytes_max: memory.request_bytes_max,
             before_a_response: AtomicUsize::new(0),
             has_seen_user: AtomicBool::new(false),
             used_max: usize::MAX.into(),

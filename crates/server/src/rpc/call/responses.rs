@@ -230,11 +230,18 @@ impl Responses {
         match &mut self.result {
             Some(charge) => charge.set(bytes.max(charge.bytes())),
             None => {
-                let charge = Arc::clone(&self.budget).acquire(Resource::Results, bytes).await;
-                self.result = Some(Box::new(charge));
+                self.result = Some(Box::new(self.acquire(Resource::Results, bytes).await));
             }
         }
         piece_bytes
+    }
+
+    /// Charges so many bytes for reading keys, once they fit. The wait does not count as reading.
+    pub async fn acquire(&mut self, resource: Resource, bytes: usize) -> Charge {
+        self.enter(Stage::Queue);
+        let charge = Arc::clone(&self.budget).acquire(resource, bytes).await;
+        self.enter(Stage::Apply);
+        charge
     }
 
     /// Returns the size of a piece that the budgets allow that response now.

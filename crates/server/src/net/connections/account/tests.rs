@@ -159,6 +159,24 @@ fn small_user_fits_when_a_budget_has_shrunk_to_the_holding_of_another() {
 }
 
 #[test]
+fn small_user_gets_one_value_above_its_minimum_beside_the_unread_values_of_another() {
+    const VALUE: usize = 1_200_000;
+    for resource in [Resource::Responses, Resource::Events] {
+        let shares = Shares::new(&MemoryBudgets::new(64 << 20, 3 * MIB / 2));
+        let [large, small] = [b"a", b"b"].map(|user| {
+            let account = Account::open(&shares, None);
+            account.identify(user);
+            account
+        });
+        assert!(shares.user_minimum(resource) < VALUE);
+        fill([&large], resource);
+        assert!(small.may_take(resource, VALUE) && !large.may_take(resource, VALUE));
+        small.change(resource, 0, VALUE);
+        assert!(!small.may_take(resource, VALUE));
+    }
+}
+
+#[test]
 fn memory_is_kept_for_a_connection_while_its_first_call_waits() {
     let [account] = accounts([""]);
     account.set_before_response(true);
