@@ -20,7 +20,8 @@ pub(crate) async fn current(session: &Session) -> Result<(String, i64), Failure>
     }
     let cause = format!("no endpoint is known to be current, so nothing was saved:{causes}");
     Err(Failure::interrupted(cause).with_hint(
-        "Name more members, or add --allow-stale to save a state that may lack acknowledged writes.",
+        "A member needs a quorum, and a standby also its source. Name more members, or add \
+         --allow-stale to save a state that may lack acknowledged writes.",
     ))
 }
 
