@@ -16,7 +16,7 @@ use hash64::Hasher;
 use replica::Auth;
 use snapshot::Reader;
 use store::KeyValue;
-use wire::log::{CopiedSettings, CopiedVersion};
+use wire::log::{CopiedLease, CopiedSettings, CopiedVersion};
 
 /// Copies everything that the store lacks. The `reading` is from before the call.
 pub(crate) async fn copy<H: Host>(
@@ -65,18 +65,24 @@ pub(crate) async fn copy<H: Host>(
     reading.record(host, session).await?;
 
     let batch = Batch::new(session, Some(compacted));
-    let mut copying = Copying { snapshot, next, batch, bump_revision, progress };
+    let mut copying = Copying { snapshot, next, batch, bump_revision, passed: 0, progress };
     if let Some(mut kept) = kept {
         // The source has forgotten when it deleted keys in the gap. They go as early as possible, so
         // that the compaction at the end leaves no trace of it.
         let deleted_at = compacted.min(revision + 1);
+        copying.passed = if whole_revision > 0 { compacted } else { 0 };
         copying.append(host, deleted_at, Some(&mut kept)).await?;
         copying.batch.commit(host, false).await?;
         delete_absent(host, &mut copying.batch, kept, deleted_at).await?;
+        // The state at the source's compaction is whole. Completing it frees the versions that it
+        // replaces, so that the source's history finds the space that it has at the source.
+        copying.append(host, compacted, None).await?;
+        if copying.passed > 0 && copying.next.is_some() {
+            copying.complete(host).await?;
+        }
     }
     copying.append(host, i64::MAX, None).await?;
-    copying.batch.message.bump_revision = copying.bump_revision;
-    copying.batch.commit(host, true).await
+    copying.complete(host).await
 }
 
 /// Fails if the source's revision or position shows a restore that [`copy`] would refuse. The `state`
@@ -129,10 +135,18 @@ struct Copying<'a, S> {
     next: Option<CopiedVersion>,
     batch: Batch,
     bump_revision: i64,
+    /// The revision of a whole state on the way to the snapshot's; 0 if there is none.
+    passed: i64,
     progress: Progress<'a>,
 }
 
 impl<S: snapshot::Source> Copying<'_, S> {
+    /// Commits the last batch of a whole state.
+    async fn complete(&mut self, member: &impl Member) -> Result<(), Error> {
+        self.batch.message.bump_revision = self.bump_revision;
+        self.batch.commit(member, true).await
+    }
+
     /// Adds the versions up to a revision, and notes their keys.
     async fn append(
         &mut self,
@@ -145,6 +159,10 @@ impl<S: snapshot::Source> Copying<'_, S> {
                 self.bump_revision = version.mod_revision;
             } else {
                 keys.iter_mut().for_each(|keys| keys.insert(&version.key));
+                // In that state a lease may exist that the snapshot lacks. It must expire after a failover.
+                if version.lease != 0 && version.mod_revision <= self.passed {
+                    self.batch.message.leases.push(CopiedLease { id: version.lease, ttl: 1 });
+                }
                 self.batch.push(version);
             }
             self.next = self.snapshot.next_version()?.as_ref().map(copied);

@@ -62,8 +62,6 @@ pub struct Settings {
     pub has_tls_flags: bool,
     /// The largest request that it accepts.
     pub limits: RequestSizes,
-    /// Whether it compacts automatically.
-    pub compacts: bool,
 }
 
 /// A member's knowledge of its source.

@@ -81,15 +81,9 @@ pub const OPEN_MEMBER_LIST: &str = "the source lists its members without a login
 
 /// Returns the lines to append to the result of a promotion.
 pub(crate) fn warnings(host: &impl Host) -> String {
-    const COMPACTION: &str = "the source has been compacted, but this cluster has no \
-        --auto-compaction-retention. Set it, unless a client compacts, as Kubernetes does; otherwise the \
-        history fills the store";
-    let all = [
-        (!host.settings().compacts && host.state().store.compacted() > 0, COMPACTION),
-        (host.contact().has_open_member_list, OPEN_MEMBER_LIST),
-    ];
-    all.iter()
-        .filter(|(applies, _)| *applies)
-        .map(|(_, text)| format!("\nWarning: {text}."))
-        .collect()
+    if host.contact().has_open_member_list {
+        format!("\nWarning: {OPEN_MEMBER_LIST}.")
+    } else {
+        String::new()
+    }
 }

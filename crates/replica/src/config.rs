@@ -3,7 +3,7 @@
 use crate::peer::supported_levels::Support;
 use crate::state::cluster::members::{Member, Members};
 use std::time::Duration;
-use store::CostLimits;
+use store::{CostLimits, Footprint};
 
 /// Configuration of a member.
 #[derive(Clone, Debug)]
@@ -59,13 +59,21 @@ pub struct SpaceLimits {
     /// The [reserve](wal::Options::reserve_bytes) of the disk. All thresholds of free space are
     /// multiples of it.
     pub reserve_bytes: u64,
-    /// The history that automatic compaction keeps; `None` turns it off.
+    /// The history that automatic compaction keeps; with `None`, as much as fits into the quota.
     pub retention: Option<HistoryRetention>,
+    /// Whether the history stays even if it fills the store.
+    pub keeps_all_history: bool,
     /// Whether the log is kept until the backup archive has it, as far as it is for a slow peer.
     pub is_archived: bool,
 }
 
 impl SpaceLimits {
+    /// Returns both quotas; `u64::MAX` stands for none.
+    pub(crate) fn quotas(&self) -> Footprint {
+        let [size, memory] = [self.quota_bytes, self.memory_bytes].map(|it| it.unwrap_or(u64::MAX));
+        Footprint { size, memory }
+    }
+
     /// Returns the size at which a store reaches either quota, if it keeps its ratio of `size` to
     /// `memory`.
     pub fn quota_for(&self, size: u64, memory: u64) -> u64 {

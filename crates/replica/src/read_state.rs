@@ -47,6 +47,8 @@ pub struct ReadState {
     pub disk: DiskLevel,
     /// The space that this member lacks to become a voter.
     pub shortage: Option<Shortage>,
+    /// Whether this member has made the last compaction, because the history filled the store.
+    pub has_fitted_history: bool,
     /// This member's verdict on itself, and the vitals of its peers.
     pub health: Arc<Observations>,
     /// Whether this leader's log is about to be discarded, so that it should be uploaded at once.

@@ -5,6 +5,7 @@ use proto::backup::State as Backup;
 use proto::follow::State as Following;
 use proto::monitor::Certificate;
 use proto::status::{MemberPart, Problem, Space};
+use std::time::Duration;
 
 use crate::json::{self, Object};
 use crate::member_status::problem_of;
@@ -113,12 +114,25 @@ fn parts(survey: &Survey) -> impl Iterator<Item = &MemberPart> {
 }
 
 fn compaction(survey: &Survey) -> Option<String> {
-    let mut settings = parts(survey).flat_map(|it| &it.settings);
-    let retention = &settings.find(|it| it.flag == "auto-compaction-retention")?.value;
-    Some(match survey.overview.compact_revision {
-        0 => format!("automatic: {retention}; never compacted"),
-        revision => format!("automatic: {retention}; compacted at revision {revision}"),
-    })
+    let setting = |flag: &str| {
+        parts(survey).flat_map(|it| &it.settings).find(|it| it.flag == flag).map(|it| &it.value[..])
+    };
+    // A release that does not report the second setting compacts nothing without a retention.
+    let mut text =
+        match (setting("auto-compaction-retention")?, setting("auto-compaction-retention=0")) {
+            ("off", Some("false")) => "automatic: when the history fills the quota".to_owned(),
+            (retention, _) => format!("automatic: {retention}"),
+        };
+    text += &match survey.overview.compact_revision {
+        0 => "; never compacted".to_owned(),
+        revision => format!("; compacted at revision {revision}"),
+    };
+    if let Some(space) = parts(survey).filter_map(|it| it.space).find(|it| it.fitting_revisions > 0)
+    {
+        let period = go_values::format_duration(Duration::from_secs(space.fitting_seconds));
+        text += &format!("; only {period} fit, or {} revisions", space.fitting_revisions);
+    }
+    Some(text)
 }
 
 fn backup(survey: &Survey) -> Option<String> {

@@ -29,7 +29,7 @@ pub(super) fn failure(space: &Space, cause: &str, plan: &Plan) -> Failure {
                  of these keys.\n\
                  - Keep a copy of the history: raft-kv snapshot save undelete-{revision}.db"
             ),
-            " and without automatic compaction",
+            " and --auto-compaction-retention=0",
         ),
     };
     Failure::error(format!(

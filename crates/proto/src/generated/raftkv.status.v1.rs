@@ -150,6 +150,13 @@ pub struct Space {
     /// The member refuses a team whose history or leases nearly fill the store.
     #[prost(bool, tag = "5")]
     pub is_crowded: bool,
+    /// If this member has made the last compaction, and did so because the history
+    /// filled the store: the history that is left, in revisions and in seconds.
+    /// Otherwise 0.
+    #[prost(int64, tag = "6")]
+    pub fitting_revisions: i64,
+    #[prost(uint64, tag = "7")]
+    pub fitting_seconds: u64,
 }
 #[non_exhaustive]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -24,6 +24,7 @@ use raft::{Index, NodeId, Persist, Term, Ticket};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use store::Footprint;
 
 /// Everything about health that a member tracks. Times are ticks.
 #[derive(Debug)]
@@ -48,6 +49,8 @@ pub(crate) struct Health {
     committing: (Index, u64),
     /// The last vitals of each peer, and the time of their arrival.
     peers: BTreeMap<NodeId, (u64, Vitals)>,
+    /// The quotas of each peer. They stay while it is down, because the store must fit when it returns.
+    quotas: BTreeMap<NodeId, Footprint>,
     send_at: u64,
     /// The state that is published.
     pub(crate) seen: Arc<Observations>,
@@ -57,6 +60,8 @@ pub(crate) struct Health {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Findings {
     pub(crate) disk: DiskLevel,
+    /// This member's quotas, which its vitals report.
+    pub(crate) quotas: Footprint,
     /// Whether this member lacks the space to become a voter.
     pub(crate) is_undersized: bool,
     pub(crate) has_checkpoint_failed: bool,
@@ -89,6 +94,7 @@ impl Health {
             writing: None,
             committing: (Index(0), 0),
             peers: BTreeMap::new(),
+            quotas: BTreeMap::new(),
             send_at: 0,
             seen: Arc::new(Observations { own, ..Observations::default() }),
         }
@@ -123,6 +129,15 @@ impl Health {
     /// See [`Agreement::history`].
     pub(crate) fn agreed_history(&self, own: HistoryRetention) -> Option<HistoryRetention> {
         self.agreement.history(own)
+    }
+
+    /// Returns the smallest of each quota among `own` and those that the other voters have reported.
+    pub(crate) fn smallest_quotas(&self, context: &Context, own: Footprint) -> Footprint {
+        let voters = context.node.membership().voters().filter_map(|id| self.quotas.get(&id));
+        voters.filter(|it| it.size > 0 && it.memory > 0).fold(own, |smallest, it| Footprint {
+            size: smallest.size.min(it.size),
+            memory: smallest.memory.min(it.memory),
+        })
     }
 
     /// Discards a peer's vitals, because its process may have ended.
@@ -165,6 +180,7 @@ impl Health {
     pub(crate) fn on_vitals(&mut self, context: &Context, from: NodeId, mut vitals: Vitals) {
         let seconds = [std::mem::take(&mut vitals.second), context.next_second];
         self.agreement.note(from, vitals.declared, seconds, context.now);
+        self.quotas.insert(from, vitals.quotas);
         self.peers.insert(from, (context.now, vitals));
     }
 
@@ -214,6 +230,7 @@ impl Health {
         }
         self.peers.retain(|_, (at, _)| now - *at <= times.timeout);
         self.agreement.retain(|id| !context.known_members().removed.contains(&id));
+        self.quotas.retain(|id, _| !context.known_members().removed.contains(id));
         self.observe(context, findings, outbox);
         outbox.probes_disk |= self.begins_probe(now, status.leader);
         let peers = self.peers.iter().filter(|_| leads);
@@ -342,6 +359,7 @@ impl Health {
             priority,
             following,
             heard,
+            quotas: findings.quotas,
             declared,
             second: 0,
         };

@@ -5,6 +5,7 @@ use super::impairment::Impairments;
 use super::member::Ailment;
 use raft::{Index, NodeId};
 use std::collections::BTreeMap;
+use store::Footprint;
 use wire::peer as pb;
 
 /// A member's report on itself.
@@ -24,6 +25,8 @@ pub struct Vitals {
     pub following: FollowingVitals,
     /// The peers whose vitals the member receives, with the last `reached` of each.
     pub heard: BTreeMap<NodeId, Index>,
+    /// The member's quotas; 0 if its release does not report them.
+    pub quotas: Footprint,
     /// The facts that the member's driver has supplied.
     pub declared: Declared,
     /// In a message, the second of Unix time that begins next at the member. Otherwise 0.
@@ -70,7 +73,7 @@ impl Vitals {
 
     /// Returns an upper bound of the encoded length.
     pub(crate) fn bytes(&self) -> usize {
-        20 * self.heard.len() + 128
+        20 * self.heard.len() + 160
     }
 
     pub(crate) fn encode(self) -> pb::Vitals {
@@ -93,6 +96,8 @@ impl Vitals {
             reserved: reservation.map_or(0, |it| it.member.0),
             is_reservation_granted: reservation.is_some_and(|it| it.is_granted),
             is_split,
+            quota_bytes: self.quotas.size,
+            memory_quota_bytes: self.quotas.memory,
         }
     }
 
@@ -112,6 +117,7 @@ impl Vitals {
             priority: vitals.priority,
             following: FollowingVitals { refuses_clients, lacks_source },
             heard: heard.map(|(id, index)| (NodeId(id), Index(index))).collect(),
+            quotas: Footprint { size: vitals.quota_bytes, memory: vitals.memory_quota_bytes },
             declared: Declared { retention, compaction, reservation, is_split },
             second: vitals.second,
         }

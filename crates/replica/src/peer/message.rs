@@ -405,6 +405,7 @@ mod tests {
                 reached: Index(7),
                 priority: 100,
                 heard: [(to, Index(6))].into(),
+                quotas: store::Footprint { size: u64::MAX, memory: u64::MAX - 1 },
                 declared: crate::Declared {
                     retention: crate::Retention { seconds: 8, bases_min: 9 },
                     compaction: 10,

@@ -12,10 +12,12 @@ use crate::outbox::Outbox;
 use crate::reply::{AlarmKind, Reply};
 use crate::space::auto_compaction::AutoCompaction;
 use crate::space::disk::{DiskLevel, DiskPressure};
+use crate::space::fitting::{Fitting, Pressure};
 use crate::space::growth::is_refused_at;
 use crate::space::quota::Quota;
 use crate::space::shortage::Shortage;
 use crate::state::cluster::alarms::{Alarm, AlarmCause};
+use crate::state::cluster::following::Stage;
 use crate::state::entry::Proposal;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::kind::RequestKind;
@@ -23,7 +25,9 @@ use proto::etcdserverpb::CompactionRequest;
 use raft::{Index, NodeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use wire::log::AlarmChange;
+use store::Footprint;
+use wire::log::follow_change::Step;
+use wire::log::{AlarmChange, CopiedSettings, FollowChange, SettingsUpdate};
 use wire::peer::ReadinessRequest;
 
 /// Election timeouts between two comparisons of the members' data while CORRUPT is active, and
@@ -45,6 +49,9 @@ pub(crate) struct Space {
     compaction: AutoCompaction,
     /// The schedule by the longest retention of any member.
     agreed_compaction: AutoCompaction,
+    fitting: Fitting,
+    /// The revision of this member's last compaction for the sake of the quota.
+    fitted: Option<i64>,
     tick: Duration,
     /// For each member with a NOSPACE alarm that does not keep up with this leader: the tick at
     /// which its alarm is cleared.
@@ -64,6 +71,8 @@ impl Space {
             transfer_at: None,
             compaction: AutoCompaction::new(limits.retention),
             agreed_compaction: AutoCompaction::new(limits.retention),
+            fitting: Fitting::default(),
+            fitted: None,
             tick,
             lagging: BTreeMap::new(),
             judged: BTreeMap::new(),
@@ -80,6 +89,11 @@ impl Space {
     pub(super) fn quota(&self, context: &Context) -> Quota {
         let store = context.state.store();
         Quota::new(self.limits.quota_for(store.size(), store.memory()))
+    }
+
+    /// Returns whether this member has made the last compaction, because the history filled the store.
+    pub(crate) fn has_fitted_history(&self, context: &Context) -> bool {
+        self.fitted == Some(context.state.compacted())
     }
 
     /// Returns the leader's report, unless this member is a voter.
@@ -238,13 +252,66 @@ impl Space {
     }
 
     fn due_compaction(&mut self, context: &Context, health: &Health) -> Option<Proposal> {
+        let (state, following) = (&context.state, &context.state.cluster().following);
+        let now = Duration::from_micros(self.tick.as_micros() as u64 * context.now);
+        let retained = Some(self.retained_from(now, context, health));
+        let retained = retained.filter(|_| following.is_primary());
+        let fitting = self.fitting_from(now, context, health).filter(|it| Some(*it) > retained);
+        // Revision 1 has no history before it.
+        let revision = fitting.or(retained).filter(|it| *it > state.compacted().max(1))?;
+        if !context.is_established_leader() || context.alarms().restrict(AlarmKind::Corrupt) {
+            return None;
+        }
+        // The target may move on before the proposal in flight is applied.
+        if !context.has_own_proposal {
+            self.fitted = fitting;
+        }
+        let level = state.feature_level();
+        Some(if following.is_primary() {
+            let request = CompactionRequest { revision, physical: false };
+            Proposal::of_member(level, RequestKind::Compact, &request)
+        } else {
+            let settings = Some(CopiedSettings { compacted: revision, ..Default::default() });
+            let step = Some(Step::Update(SettingsUpdate { session: following.session, settings }));
+            Proposal::of_member(level, RequestKind::Follow, &FollowChange { step })
+        })
+    }
+
+    /// Returns the revision at which this leader must compact so that the history fits, if any. A
+    /// standby does that too, because its quota may be smaller than its source's.
+    fn fitting_from(&mut self, now: Duration, context: &Context, health: &Health) -> Option<i64> {
+        let (state, following) = (&context.state, &context.state.cluster().following);
+        self.fitting.note(now, state.revision().0);
+        let is_copying = following.stage() == Some(Stage::Following)
+            && following.difference().is_none()
+            && !following.is_stopped;
+        let decides = context.is_established_leader() && (following.is_primary() || is_copying);
+        if !decides || self.limits.keeps_all_history {
+            self.fitting.pause();
+            return None;
+        }
+        // The size still includes the last compaction's history, or the store is no state of its source.
+        if state.is_sweeping() || following.partial().is_some() {
+            return None;
+        }
+        let (view, size) = (state.store().as_view(), self.charged_bytes(context));
+        let memory = u128::from(view.memory()) * u128::from(size) / u128::from(view.size());
+        let pressure = Pressure {
+            used: Footprint { size, memory: memory as u64 },
+            quotas: health.smallest_quotas(context, self.limits.quotas()),
+            is_alarmed: context.alarms().iter().any(|it| it.cause == AlarmCause::Quota),
+        };
+        self.fitting.target(now, view, pressure)
+    }
+
+    /// Returns the oldest revision that the retention keeps; 0 if it keeps all.
+    fn retained_from(&mut self, now: Duration, context: &Context, health: &Health) -> i64 {
         let (state, quota, bytes) =
             (&context.state, self.quota(context), self.charged_bytes(context));
         let has_grown = self.compaction.has_grown(bytes, quota.bytes().saturating_sub(bytes));
         let is_full =
             self.disk.level() > DiskLevel::Ample || context.alarms().restrict(AlarmKind::NoSpace);
         let is_short = has_grown && quota.is_half_used(bytes) || is_full;
-        let now = Duration::from_micros(self.tick.as_micros() as u64 * context.now);
         let agreed = self.compaction.retention().and_then(|own| health.agreed_history(own));
         if agreed != self.agreed_compaction.retention() {
             self.agreed_compaction = AutoCompaction::new(agreed);
@@ -257,17 +324,9 @@ impl Space {
                 schedule.resume(now, &state.cluster().times);
             }
         }
-        let mut revision = self.compaction.target(now, state.revision().0, is_short);
+        let revision = self.compaction.target(now, state.revision().0, is_short);
         let agreed_revision = self.agreed_compaction.target(now, state.revision().0, false);
-        if agreed != self.compaction.retention() && has_space {
-            revision = agreed_revision;
-        }
-        // Revision 1 has no history before it.
-        let is_due =
-            revision > state.compacted().max(1) && !context.alarms().restrict(AlarmKind::Corrupt);
-        let request = CompactionRequest { revision, physical: false };
-        (is_due && context.is_established_leader() && state.cluster().following.is_primary())
-            .then(|| Proposal::of_member(state.feature_level(), RequestKind::Compact, &request))
+        if agreed != self.compaction.retention() && has_space { agreed_revision } else { revision }
     }
 
     fn next_alarm_change(

@@ -5,6 +5,7 @@ mod admitting;
 mod auto_compaction;
 pub(crate) mod coordinator;
 pub(crate) mod disk;
+mod fitting;
 pub(crate) mod growth;
 pub(crate) mod quota;
 pub(crate) mod shortage;

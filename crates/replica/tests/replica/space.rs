@@ -22,6 +22,7 @@ const NO_LIMITS: SpaceLimits = SpaceLimits {
     tombstone_bytes_max: None,
     reserve_bytes: 0,
     retention: None,
+    keeps_all_history: false,
     is_archived: false,
 };
 

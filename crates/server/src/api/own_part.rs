@@ -7,6 +7,7 @@ use crate::base::logging;
 use crate::base::workers::Length;
 use crate::net::tls::needs_renewal;
 use crate::node::shared::Shared;
+use crate::node::space::fitting_history;
 use go_values::format_duration;
 use proto::monitor::{EventsResponse, TopRequest};
 use proto::status as pb;
@@ -51,6 +52,8 @@ impl Shared {
         (space.memory_bytes, space.memory_quota_bytes) = (state.view.memory(), sizes.memory.store);
         space.is_disk_low = state.disk != DiskLevel::Ample;
         space.is_crowded = self.crowding.refuses_any();
+        (space.fitting_revisions, space.fitting_seconds) =
+            fitting_history(&state).unwrap_or_default();
 
         let mut part = pb::MemberPart::default();
         part.overview = Some(self.overview(&Actor::Member));
@@ -88,6 +91,7 @@ impl Shared {
         };
         let mut settings = vec![
             ("auto-compaction-retention", compaction),
+            ("auto-compaction-retention=0", config.sizes.space.keeps_all_history.to_string()),
             ("quota-backend-bytes", quota),
             ("heartbeat-interval", config.heartbeat.as_millis().to_string()),
             ("election-timeout", config.election.as_millis().to_string()),

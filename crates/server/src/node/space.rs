@@ -11,13 +11,16 @@ use crate::node::exit::Exit;
 use crate::node::shared::Shared;
 use crate::settings::memory::{MemoryBudgets, limit_for_quota, mebibytes};
 use crate::settings::space::Sizes;
+use go_values::format_duration;
 use proto::etcdserverpb::AlarmType;
 use replica::{Alarm, AlarmCause, AlarmKind, Alarms, DiskLevel, ReadState};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use store::Revision;
 use tracing::{error, info, warn};
 
 const SHORTAGE_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+const FITTING_LOG_INTERVAL: Duration = Duration::from_secs(60);
 const DISK_SHORTAGE_TIME_MIN: Duration = Duration::from_secs(3);
 
 /// Logs the memory limit, and all that derives from it.
@@ -149,6 +152,45 @@ pub fn note_disk(before: DiskLevel, now: DiskLevel) {
     }
 }
 
+/// Returns the history that the store has, in revisions and in seconds, if this member has
+/// compacted the rest because it filled the store.
+pub fn fitting_history(state: &ReadState) -> Option<(i64, u64)> {
+    let (view, times) = (&state.view, &state.cluster.times);
+    let second_of = |revision: i64| times.second_of(Revision(revision)).map(|it| it.0);
+    let last = times.iter().next_back().map(|it| it.second);
+    let seconds = last.zip(second_of(view.compacted())).map(|it| it.0.saturating_sub(it.1));
+    state.has_fitted_history.then(|| (view.revision().0 - view.compacted(), seconds.unwrap_or(0)))
+}
+
+/// Logs the compactions for the sake of the quota, at most one a minute.
+pub async fn note_fitting(member: Arc<Shared>) {
+    let mut logged = 0;
+    loop {
+        tokio::time::sleep(SPACE_INTERVAL).await;
+        let state = member.published.load_full();
+        let (revision, fitting) = (state.view.compacted(), fitting_history(&state));
+        drop(state);
+        let Some((revisions, seconds)) = fitting.filter(|_| revision != logged) else { continue };
+        let period = format_duration(Duration::from_secs(seconds));
+        if member.config.sizes.space.retention.is_some() {
+            warn!(
+                revision,
+                revisions,
+                period,
+                "compacted the oldest history, because --auto-compaction-retention does not fit \
+                 into the quota; only this much fits. Raise the quota to keep more"
+            );
+        } else {
+            info!(
+                revision,
+                revisions, period, "compacted the oldest history; this much fits into the quota"
+            );
+        }
+        logged = revision;
+        tokio::time::sleep(FITTING_LOG_INTERVAL).await;
+    }
+}
+
 /// Warns when the store nears its quota or the disk is low, and again each hour while that lasts.
 pub async fn warn_early(member: Arc<Shared>) {
     let (mut store_warned, mut disk_warned) = (None, None);
@@ -178,9 +220,12 @@ pub async fn warn_early(member: Arc<Shared>) {
 
 fn note_store(sizes: &Sizes, state: &ReadState, quota: u64) {
     let (size, history) = (state.view.size(), state.view.history_size());
-    let advice = match sizes.space.retention {
-        None if 4 * history > size => "Compact, or set --auto-compaction-retention",
-        Some(_) if 4 * history > size => "Compact, or lower --auto-compaction-retention",
+    let advice = match sizes.space.keeps_all_history {
+        true if 4 * history > size => "Compact, or remove --auto-compaction-retention=0",
+        false if 4 * history > size => {
+            "The history is that of deletes or of the last seconds. Compact, unless keys were \
+             deleted by mistake"
+        }
         _ if 2 * state.view.lease_count() as u64 * store::LEASE_OVERHEAD > size => {
             "Most of it is leases: revoke some, or find the client that grants them"
         }

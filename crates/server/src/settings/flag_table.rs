@@ -324,9 +324,9 @@ pub static FLAGS: &[Flag] = &[
     .of(ValueType::OneOf(&["periodic", "revision"])),
     served(
         "auto-compaction-retention",
-        "0",
-        "history to keep: a duration or a number of hours, or a number of revisions; 0 turns \
-         automatic compaction off",
+        "",
+        "history to keep, as far as it fits into the quota: a duration or a number of hours, or a \
+         number of revisions; 0 keeps all of it, even if that stops puts [as much as fits]",
     ),
     served(
         "corrupt-check-time",

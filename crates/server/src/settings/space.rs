@@ -67,6 +67,7 @@ pub fn sizes(
     let space = SpaceLimits {
         reserve_bytes: DISK_RESERVE_BYTES,
         retention,
+        keeps_all_history: retention.is_none() && !text.is_empty(),
         is_archived: !given.value("backup-url").is_empty(),
         ..SpaceLimits::default()
     };

@@ -2,8 +2,9 @@
 
 use super::View;
 use crate::command::Revision;
+use crate::record::{Address, Record};
 use crate::span::Span;
-use std::ops::ControlFlow;
+use std::ops::{AddAssign, ControlFlow};
 
 /// Bytes of memory that a key takes in the tree, as `tests/store_memory.rs` measures it.
 const KEY_OVERHEAD: u64 = 20;
@@ -17,6 +18,44 @@ pub const LEASE_OVERHEAD: u64 = 200;
 
 /// Bytes of memory that an empty store takes: the block that is being filled.
 const EMPTY_STORE_BYTES: u64 = 16 << 10;
+
+/// A number of bytes for each of the two quotas.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Footprint {
+    /// Bytes of [`View::size`].
+    pub size: u64,
+    /// Bytes of [`View::memory`].
+    pub memory: u64,
+}
+
+impl Footprint {
+    fn of(record: &Record<'_>) -> Footprint {
+        let (besides, value) = (record.key.len() as u64 + VERSION_OVERHEAD, record.value_len());
+        let in_memory = if record.is_separate { SEPARATE_OVERHEAD } else { value as u64 };
+        Footprint { size: besides + value as u64, memory: besides + in_memory }
+    }
+}
+
+impl AddAssign for Footprint {
+    fn add_assign(&mut self, other: Footprint) {
+        (self.size, self.memory) = (self.size + other.size, self.memory + other.memory);
+    }
+}
+
+/// The effect of one put or deletion of a key on the size of the store.
+#[derive(Clone, Copy, Debug)]
+pub struct ChangeSize {
+    /// The address of the change.
+    pub at: Address,
+    /// Its revision.
+    pub revision: i64,
+    /// False for a deletion.
+    pub is_put: bool,
+    /// The bytes of its record.
+    pub added: Footprint,
+    /// The bytes that a compaction frees once it includes the change.
+    pub freed: Footprint,
+}
 
 impl View {
     /// Returns the bytes of keys and values of all versions held, and of what the index holds of long
@@ -79,18 +118,33 @@ impl View {
         let mut sizes = vec![0; self.quotas().count()];
         for record in self.records(self.address(Revision(self.compacted().max(0) + 1))) {
             let Some(place) = self.quota_of(record.key) else { continue };
-            // A change turns the previous version into history, even one from before the compaction.
-            let link = record.link.filter(|_| record.version != 1);
-            if let Some(prev) = link.and_then(|it| self.history.get(it.prev)) {
-                let is_stub = is_of_memory && prev.is_separate;
-                let value_bytes = if is_stub { SEPARATE_OVERHEAD } else { prev.value_len() as u64 };
-                sizes[place] += prev.key.len() as u64 + value_bytes + VERSION_OVERHEAD;
-            }
-            if record.is_tombstone() {
-                sizes[place] += record.payload_len() + VERSION_OVERHEAD + KEY_OVERHEAD;
-            }
+            let freed = self.freed_by(&record);
+            sizes[place] += if is_of_memory { freed.memory } else { freed.size };
         }
         sizes
+    }
+
+    /// Iterates over the sizes of the changes from an address on.
+    pub fn change_sizes(&self, from: Address) -> impl Iterator<Item = ChangeSize> {
+        self.records(from).map(|record| ChangeSize {
+            at: record.at,
+            revision: record.mod_revision,
+            is_put: !record.is_tombstone(),
+            added: Footprint::of(&record),
+            freed: self.freed_by(&record),
+        })
+    }
+
+    fn freed_by(&self, change: &Record<'_>) -> Footprint {
+        // A change turns the previous version into history, even one from before the compaction.
+        let link = change.link.filter(|_| change.version != 1);
+        let prev = link.and_then(|it| self.history.get(it.prev));
+        let mut freed = prev.as_ref().map_or_else(Footprint::default, Footprint::of);
+        if change.is_tombstone() {
+            freed += Footprint::of(change);
+            freed += Footprint { size: KEY_OVERHEAD, memory: KEY_OVERHEAD };
+        }
+        freed
     }
 }
 

@@ -291,6 +291,12 @@ pub struct Vitals {
     /// Its --join leads to another cluster.
     #[prost(bool, tag = "16")]
     pub is_split: bool,
+    /// Its limits of the store's size, and of the part that must be in memory; 0 if
+    /// they are unknown.
+    #[prost(uint64, tag = "17")]
+    pub quota_bytes: u64,
+    #[prost(uint64, tag = "18")]
+    pub memory_quota_bytes: u64,
 }
 /// From the leader to a member that has no vote, or that is leaving.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -43,10 +43,8 @@ fn requests_and_values_beyond_the_own_limits_stop_a_promotion() {
         own.kill();
         own.cluster.members[0].flags.retain(|flag| !flag.starts_with("--max-"));
         own.start();
-        crate::support::store::until("the compaction causes a warning", async || {
-            own.succeeds(DRY_RUN).await.contains("no --auto-compaction-retention")
-        })
-        .await;
+        let passes = async || own.run(DRY_RUN).await.status.success();
+        crate::support::store::until("the limits suffice", passes).await;
     });
 }
 

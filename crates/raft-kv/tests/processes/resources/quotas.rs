@@ -182,7 +182,8 @@ fn rate_that_is_not_reached_keeps_the_backpressure_of_a_connection() {
 #[test]
 fn history_or_leases_of_one_team_stop_only_that_team() {
     block_on(async {
-        let cluster = teams::start(&["--quota-backend-bytes=500000"]).await;
+        let flags = ["--quota-backend-bytes=500000", "--auto-compaction-retention=0"];
+        let cluster = teams::start(&flags).await;
         let member = &cluster.members[0];
         as_root(&cluster, "quota set a/ --bytes 100KiB").await;
         as_root(&cluster, "user limit a --write-bytes 100KiB --requests 500").await;

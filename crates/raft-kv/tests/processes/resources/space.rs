@@ -114,7 +114,8 @@ fn responses_under_alarms_are_etcds() {
 #[test]
 fn quota_alarm_survives_a_restart_and_clears_itself() {
     block_on(async {
-        let mut cluster = Cluster::start(Kind::RaftKv, 1, &[QUOTA]).await;
+        let flags = [QUOTA, "--auto-compaction-retention=0"];
+        let mut cluster = Cluster::start(Kind::RaftKv, 1, &flags).await;
         let member = &mut cluster.members[0];
         let connection = Connection::new(&member.endpoint(), START_LIMIT);
         let empty = status(&member.endpoint()).await.unwrap();
@@ -122,7 +123,7 @@ fn quota_alarm_survives_a_restart_and_clears_itself() {
         for _ in 0..55 {
             put(&connection, "history", 64 << 10).await.unwrap();
         }
-        member.says("set --auto-compaction-retention", 0).await;
+        member.says("remove --auto-compaction-retention=0", 0).await;
         assert!(member.log().contains("history=\"3."), "{}", member.log());
         assert_eq!(fill(&member.endpoint(), 64 << 10, 1).await, 8);
         member.kill();

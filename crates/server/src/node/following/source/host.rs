@@ -48,7 +48,6 @@ impl Shared {
                 || self.published.load().cluster.auth.is_enabled(),
             has_tls_flags: !follow.certificate_files.is_empty(),
             limits: RequestSizes { bytes, txn_ops },
-            compacts: config.sizes.space.retention.is_some(),
         }
     }
 

@@ -1,0 +1,182 @@
+use super::*;
+use store::{Command, Compact, CostLimits, DeleteRange, Put, Store};
+
+const QUOTA: u64 = 10_000_000;
+const OF_SIZE: Footprint = Footprint { size: QUOTA, memory: u64::MAX };
+
+/// A store whose every change is `AGE_MIN` old when it is judged, unless a test says otherwise.
+struct Case {
+    store: Store,
+    quotas: Footprint,
+    is_alarmed: bool,
+}
+
+impl Case {
+    fn new() -> Case {
+        let costs = CostLimits { separate_bytes_min: Some(512), ..CostLimits::default() };
+        Case { store: Store::with_cost_limits(costs.sliced()), quotas: OF_SIZE, is_alarmed: false }
+    }
+
+    fn put(&mut self, key: String, bytes: usize) {
+        let put = Put { key: key.into(), value: vec![b'v'; bytes].into(), ..Put::default() };
+        self.store.apply(&Command::Put(put)).unwrap();
+    }
+
+    /// Puts new keys, until the store uses this share of its quota.
+    fn add_keys(&mut self, prefix: &str, percent: u64) {
+        while self.percent() < percent {
+            self.put(format!("{prefix}{:0300}", self.store.revision().0), 3000);
+        }
+    }
+
+    fn overwrite(&mut self, percent: u64) {
+        while self.percent() < percent {
+            self.put("one".to_owned(), 3000);
+        }
+    }
+
+    fn delete(&mut self, prefix: &str) {
+        let (key, range_end) = (prefix.to_owned().into(), format!("{prefix}~").into());
+        let delete = DeleteRange { key, range_end, ..DeleteRange::default() };
+        self.store.apply(&Command::DeleteRange(delete)).unwrap();
+    }
+
+    fn percent(&self) -> u64 {
+        self.store.size() * 100 / QUOTA
+    }
+
+    fn pressure(&self) -> Pressure {
+        let used = Footprint { size: self.store.size(), memory: self.store.memory() };
+        Pressure { used, quotas: self.quotas, is_alarmed: self.is_alarmed }
+    }
+
+    fn target_up_to(&self, old: i64) -> Option<i64> {
+        let mut fitting = Fitting::default();
+        fitting.note(Duration::ZERO, old);
+        let mut ticks = 0..=self.store.revision().0 / TICK_CHANGES_MAX as i64;
+        ticks.find_map(|_| fitting.target(AGE_MIN, self.store.as_view(), self.pressure()))
+    }
+
+    fn compact(&mut self, revision: i64) {
+        self.store.apply(&Command::Compact(Compact { revision })).unwrap();
+        while self.store.sweep(usize::MAX) {}
+    }
+
+    /// Compacts if that is due, and returns the share of the quota that is used then.
+    fn fit(&mut self) -> Option<u64> {
+        self.compact(self.target_up_to(self.store.revision().0)?);
+        Some(self.percent())
+    }
+}
+
+#[test]
+fn history_beyond_seven_tenths_is_cut_to_six() {
+    let mut case = Case::new();
+    for (percent, expected) in [(69, None), (71, Some(59)), (99, Some(59))] {
+        case.overwrite(percent);
+        assert_eq!(case.fit(), expected, "at {percent} %");
+    }
+}
+
+#[test]
+fn compaction_waits_until_it_frees_a_tenth() {
+    let mut case = Case::new();
+    case.add_keys("live", 65);
+    for (percent, expected) in [(71, None), (76, None), (78, Some(67))] {
+        case.overwrite(percent);
+        assert_eq!(case.fit(), expected, "at {percent} %");
+    }
+}
+
+#[test]
+fn young_history_stays_and_counts_for_no_tenth() {
+    let mut case = Case::new();
+    let ends = [9, 20, 95].map(|percent| {
+        case.overwrite(percent);
+        case.store.revision().0
+    });
+    assert_eq!(case.target_up_to(ends[0]), None);
+    assert!((ends[0]..=ends[1]).contains(&case.target_up_to(ends[1]).unwrap()));
+    let mut fitting = Fitting::default();
+    let seconds = (0..12).filter(|second| {
+        let now = Duration::from_secs(*second);
+        fitting.note(now, ends[2]);
+        fitting.target(now, case.store.as_view(), case.pressure()).is_some()
+    });
+    assert_eq!(Vec::from_iter(seconds), [10, 11]);
+}
+
+#[test]
+fn deleted_keys_stay_until_puts_have_grown_the_store() {
+    for (percent, is_alarmed) in [(68, false), (80, false), (95, true)] {
+        let mut case = Case { is_alarmed, ..Case::new() };
+        case.add_keys("lost", percent);
+        case.delete("lost");
+        case.overwrite(case.percent() + 1);
+        assert!(case.percent() > 70);
+        assert_eq!(case.fit(), None, "at {percent} %");
+        case.overwrite(case.percent() + 3);
+        assert!(case.fit().is_some_and(|it| it < 10), "at {percent} %");
+    }
+}
+
+#[test]
+fn tombstones_that_pass_seven_tenths_cost_no_older_history() {
+    let mut case = Case::new();
+    case.overwrite(30);
+    case.add_keys("lost", 69);
+    case.delete("lost");
+    assert_eq!((case.percent(), case.fit()), (72, None));
+}
+
+#[test]
+fn queue_of_deleted_keys_is_compacted() {
+    let mut case = Case::new();
+    while case.percent() < 72 {
+        case.add_keys("job", case.percent() + 1);
+        case.delete("job");
+    }
+    assert!(case.fit().is_some_and(|it| (55..60).contains(&it)));
+}
+
+#[test]
+fn revisions_that_free_nothing_stay() {
+    let mut case = Case::new();
+    case.overwrite(12);
+    let last = case.store.revision().0;
+    case.add_keys("live", 90);
+    assert!(case.target_up_to(i64::MAX).is_some_and(|it| it.abs_diff(last) < 20));
+}
+
+#[test]
+fn alarm_of_a_long_put_compacts_below_seven_tenths() {
+    let mut case = Case::new();
+    (0..2).for_each(|_| case.put("long".to_owned(), 3_400_000));
+    assert_eq!(case.fit(), None);
+    case.is_alarmed = true;
+    assert_eq!(case.fit(), Some(34));
+}
+
+#[test]
+fn short_values_are_fitted_into_the_memory_beside_long_ones() {
+    let mut case = Case::new();
+    case.quotas = Footprint { size: u64::MAX, memory: 1_000_000 };
+    case.add_keys("live", 20);
+    while case.store.memory() < 720_000 {
+        case.put("short".to_owned(), 1);
+    }
+    assert!(case.store.revision().0 > TICK_CHANGES_MAX as i64);
+    case.fit().unwrap();
+    assert!((580_000..=600_000).contains(&case.store.memory()), "{}", case.store.memory());
+}
+
+#[test]
+fn compactions_of_others_are_not_counted_again() {
+    let (mut case, mut fitting) = (Case::new(), Fitting::default());
+    case.overwrite(60);
+    assert_eq!(fitting.target(Duration::ZERO, case.store.as_view(), case.pressure()), None);
+    case.compact(case.store.revision().0 - 100);
+    case.add_keys("live", 80);
+    fitting.note(Duration::ZERO, case.store.revision().0);
+    assert_eq!(fitting.target(AGE_MIN, case.store.as_view(), case.pressure()), None);
+}
