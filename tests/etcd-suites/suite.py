@@ -18,6 +18,14 @@ TIMEOUT_SECONDS = 300
 ISOLATED = ["unshare", "--net", "--pid", "--kill-child", "--mount-proc"]
 ISOLATED += ["bash", "-c", 'ip link set lo up && "$@"; exit', "test"]
 
+# The tests that rely on a default of etcd that Raft-KV has only on request.
+ETCD_DEFAULTS = {
+    # They fill the store with the history of one key.
+    "Alarm": {"ETCD_AUTO_COMPACTION_RETENTION": "0"},
+    # Two founders must serve, although they refuse the third one's certificate.
+    "^TestEtcdPeer(CN|MultiCN|Name)Auth": {"ETCD_WAIT_FOR_FOUNDERS": "false"},
+}
+
 
 @dataclass(frozen=True)
 class Run:
@@ -68,6 +76,8 @@ class Suite:
         env = {"PATH": os.environ["PATH"], "EXPECT_DEBUG": "true"}
         env |= {"HOME": str(scratch), "TMPDIR": str(scratch)}
         env |= {"RAFT_KV_SEED": os.environ.get("RAFT_KV_SEED", ""), "RESULTS_DIR": str(self.folder)}
+        for tests, variables in ETCD_DEFAULTS.items():
+            env |= variables if re.search(tests, name) else {}
         start = time.monotonic()
         with log.open("wb") as output:
             code = subprocess.call(

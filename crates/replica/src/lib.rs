@@ -116,6 +116,7 @@ pub use leases::{
 pub use members::upgrade::{Upgrade, UpgradeStage};
 pub use memory_member::MemoryMember;
 pub use outbox::Outbox;
+pub use peer::founding::Founding;
 pub use peer::frames::{
     FrameDecoder, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Received, WRITE_BYTES_MAX, encode_batch,
     encode_hello, encode_part_head, negotiate,

@@ -1,6 +1,7 @@
 //! Communication with other members: messages, their framing, and their order and rate.
 
 pub(crate) mod fetch_throttle;
+pub(crate) mod founding;
 pub(crate) mod frames;
 pub(crate) mod histories;
 pub(crate) mod log_identities;

@@ -155,6 +155,16 @@ impl Standing {
         18 * self.lineage.marks().count() + 10 * (members + self.supporters.len()) + 160
     }
 
+    pub(crate) fn id(&self) -> NodeId {
+        self.id
+    }
+
+    /// Returns whether this member's cluster has had a leader. Entry 1 proves none, because a
+    /// restore writes it.
+    pub(crate) fn has_had_leader(&self) -> bool {
+        self.commit > Index(1)
+    }
+
     /// Returns whether this member knows that the peer has had a log.
     pub fn knows_peer(&self) -> bool {
         self.is_peer_gone || self.admitted.is_some()

@@ -33,8 +33,8 @@ pub struct Bootstrap {
     pub repeats_forcing: bool,
     /// `--import-etcd-data`.
     pub imports_etcd_data: bool,
-    /// `--wait-for-founders`, which applies until the cluster has had a leader.
-    pub waits_for_founders: bool,
+    /// `--wait-for-founders` if it is given. It applies until the cluster has had a leader.
+    pub waits_for_founders: Option<bool>,
 }
 
 /// The source of a cluster's founders.
@@ -88,7 +88,8 @@ impl Bootstrap {
             forces_new_cluster: given.is_on("force-new-cluster"),
             repeats_forcing: given.is_on("repeat-force-new-cluster"),
             imports_etcd_data,
-            waits_for_founders: given.is_on("wait-for-founders"),
+            waits_for_founders: (given.given("wait-for-founders"))
+                .map(|_| given.is_on("wait-for-founders")),
         })
     }
 

@@ -173,9 +173,9 @@ pub static FLAGS: &[Flag] = &[
     served("replace", "", "with --join: name or ID of a failed member to replace").own(),
     served(
         "wait-for-founders",
-        "false",
+        "true",
         "elect a new cluster's first leader only when all of its members run, so that a wiped \
-         majority cannot found it again",
+         majority cannot found it again; restored members wait only if the flag is given",
     )
     .of(ValueType::Switch)
     .own(),

@@ -1,8 +1,8 @@
 //! The first start of a member: the files that it tolerates, and the flags that it refuses.
 
 use crate::support::block_on;
-use crate::support::cluster::{Cluster, Kind, Member};
-use crate::support::members::{is_refused, succeeds, with_key};
+use crate::support::cluster::{Cluster, Kind, Member, wait_until_member_serves};
+use crate::support::members::{is_refused, run, succeeds, with_key};
 
 const WARNING: &str = "the new data directory contains other files";
 
@@ -60,5 +60,27 @@ fn refused_replacement_leaves_the_cluster_unchanged() {
         std::fs::write(wiped.data_dir().join("0000000000000005.checkpoint"), "").unwrap();
         is_refused(wiped, "and no log").await;
         assert_eq!(succeeds(&cluster, "member list"), before);
+    });
+}
+
+#[test]
+fn wiped_majority_waits_for_the_missing_founder_unless_told_not_to() {
+    block_on(async {
+        let mut cluster = with_key(3).await;
+        cluster.members.iter_mut().for_each(Member::kill);
+        for member in &mut cluster.members[..2] {
+            std::fs::remove_dir_all(member.data_dir()).unwrap();
+            member.start();
+        }
+        let waiting = &cluster.members[0];
+        waiting.says("still waits for m3", 0).await;
+        assert!(waiting.log().contains("--wait-for-founders=false"));
+        assert!(run(&cluster, "put key lost --command-timeout=2s").is_err());
+        for member in &mut cluster.members[..2] {
+            member.kill();
+            member.set_flag("wait-for-founders", "false");
+            member.start();
+        }
+        wait_until_member_serves(&mut cluster.members[0]).await;
     });
 }

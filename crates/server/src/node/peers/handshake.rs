@@ -12,8 +12,9 @@ use crate::node::shared::Shared;
 use bytes::Bytes;
 use h2::SendStream;
 use raft::{Incarnation, NodeId};
-use replica::{FeatureLevel, Mismatch, NoPeer, ReadState, Received, Standing, Support, negotiate};
-use std::collections::BTreeSet;
+use replica::{
+    FeatureLevel, Founding, Mismatch, NoPeer, ReadState, Received, Standing, Support, negotiate,
+};
 use std::sync::{Arc, Mutex, PoisonError};
 use tonic::Status;
 use wire::peer::Hello;
@@ -44,14 +45,15 @@ impl PeerIdentity {
 /// Makes and checks the handshakes of streams.
 pub struct Handshake {
     pub service: Arc<Shared>,
-    /// The founders that have sent a valid handshake. Locked briefly, never across an await.
-    met_founders: Mutex<BTreeSet<NodeId>>,
+    /// Locked briefly, never across an await.
+    founding: Mutex<Founding>,
 }
 
 impl Handshake {
     /// Creates it for a member that has met no peer yet.
     pub fn new(service: Arc<Shared>) -> Handshake {
-        Handshake { service, met_founders: Mutex::default() }
+        let founding = Mutex::new(Founding::new(service.config.bootstrap.waits_for_founders));
+        Handshake { service, founding }
     }
 
     /// Names a member as log lines do.
@@ -181,30 +183,19 @@ impl Handshake {
         self.check_founders(&published, hello)
     }
 
-    /// Implements `--wait-for-founders` for a valid handshake: without streams, there are no votes.
-    /// A survivor never counts as met, because it has admitted another log of this member.
+    /// Refuses a valid handshake while this member waits for other founders.
     fn check_founders(&self, published: &ReadState, hello: &Hello) -> Result<(), String> {
-        let (own, founders) = (published.status.id, &self.cluster().first);
-        let is_founding = self.service.config.bootstrap.waits_for_founders
-            && published.logs.admitted.is_empty()
-            && founders.iter().any(|it| it.id == own);
-        // Entry 1 proves no leader, because a restore writes it.
-        let has_had_leader = hello.standing.as_ref().is_some_and(|peer| peer.commit > 1);
-        if !is_founding || has_had_leader {
-            return Ok(());
-        }
-        let mut met = self.met_founders.lock().unwrap_or_else(PoisonError::into_inner);
-        met.extend([own, NodeId(hello.from)]);
-        let missing = founders.iter().filter(|it| !met.contains(&it.id));
-        let missing = Vec::from_iter(missing.map(|it| self.label(it.id)));
+        let mut founding = self.founding.lock().unwrap_or_else(PoisonError::into_inner);
+        let missing = founding.meet(published, &self.cluster().first, &Standing::decode(hello));
         if missing.is_empty() {
             return Ok(());
         }
         Err(format!(
             "a new cluster needs all of its founders, and {} still waits for {}; start them. If the \
-             cluster has run before, they may hold its data: see docs/recovery.md",
-            self.label(own),
-            missing.join(", ")
+             cluster has run before, they may hold its data: see docs/recovery.md. To found it \
+             without them, restart the others with --wait-for-founders=false",
+            self.label(published.status.id),
+            Vec::from_iter(missing.into_iter().map(|id| self.label(id))).join(", ")
         ))
     }
 }
