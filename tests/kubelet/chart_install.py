@@ -90,7 +90,9 @@ def start_from_snapshot(folder: Path) -> None:
     path.chmod(0o644)
     release.values.append(f"restore.snapshotClaimName={release.name},restore.snapshotPath=move.db")
     require_refusal(release.command("install"), "would start empty")
-    run(release.command("install", "restore.enabled=true"))
+    run(release.command("install", "restore.enabled=true,restore.bumpRevision=0"))
+    restored = run(f"kubectl logs job/{release.name}-restore")
+    require("The revision stays at 2" in restored, f"the move has raised the revision: {restored}")
     release.helm("upgrade")
     release.verify(3)
     # Until the Job is gone, its pod keeps the claim from being deleted. This shortens the wait.

@@ -33,6 +33,7 @@ INVALID = {
     f"{ARCHIVE},restore.enabled=true,restore.snapshotPath=a.db,restore.snapshotClaimName=a": (
         "two sources"
     ),
+    "restore.bumpRevision=-1": "bumpRevision",
     "restore.toTime=10m ago": "toTime",
     f"{ARCHIVE},restore.toTime=2026-01-01T00:00:00Z,restore.toRevision=5": "exclude each other",
     "extraArgs={--force-new-cluster}": "must not have --force-new-cluster",

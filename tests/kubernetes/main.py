@@ -50,7 +50,8 @@ def kill_and_rotate(folder: Path, nodes: list[Node]) -> None:
 def migrate_and_return(nodes: list[Node], binary: str, peer: str) -> None:
     """`peer` is the program of tests/peer. Only the first node runs an API server."""
     etcd = System("etcd", [peer, "etcd"], [peer, "etcdutl", "snapshot", "restore"])
-    raft_kv = System("raft-kv", [binary, "server"], [binary, "snapshot", "restore"])
+    restore = [binary, "snapshot", "restore", "--bump-revision=0"]
+    raft_kv = System("raft-kv", [binary, "server"], restore)
     for node in nodes:
         node.member = Pod(node, "etcd", etcd.server)
     start([node.member for node in nodes])

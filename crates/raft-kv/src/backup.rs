@@ -6,7 +6,7 @@ mod list;
 mod source;
 mod verify;
 
-use crate::restore::{DEFAULT_BUMP, Target};
+use crate::restore::Target;
 use archive::Point;
 use cli::{ArchiveQuery, ArchivedKeys, Global, Moment};
 use raft_kv_client::KeyValue;
@@ -62,7 +62,7 @@ pub fn run(command: Command, global: &Global) -> ExitCode {
         Command::Keygen { file } => keygen::run(&file),
         Command::List(archive) => block_on(list::run(&archive, global)),
         Command::Verify(options) => block_on(verify::run(&options, global)),
-        Command::Restore(options) => block_on(restore(&options)),
+        Command::Restore(options) => restore(&options),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -101,12 +101,14 @@ pub async fn read_archive(query: ArchiveQuery) -> Result<ArchivedKeys, String> {
     Ok(ArchivedKeys { revision: view.revision().0, second: loaded.second, kvs: Box::new(kvs) })
 }
 
-async fn restore(options: &Restore) -> Result<(), String> {
-    let target = options.target.check(DEFAULT_BUMP)?;
-    let source = options.state.archive.open()?.with_scratch(target.data_dir());
-    let loaded = options.state.load(&source).await?;
-    options.target.refuse_split(&loaded.members)?;
-    let highest = source.highest_revision().await;
+fn restore(options: &Restore) -> Result<(), String> {
+    let target = options.target.check()?;
+    let (loaded, highest) = block_on(async {
+        let source = options.state.archive.open()?.with_scratch(target.data_dir());
+        let loaded = options.state.load(&source).await?;
+        options.target.refuse_split(&loaded.members)?;
+        Ok((loaded, source.highest_revision().await))
+    })?;
     target.write(loaded.dataset, &cli::local_time(loaded.second), highest)
 }
 

@@ -4,7 +4,7 @@ use crate::{Command, Program, help, snapshots};
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, FromArgMatches};
-use server::{API_VERSION, ServerName};
+use server::API_VERSION;
 use std::process::ExitCode;
 
 /// The commands of `raft-kv` that etcdctl lacks.
@@ -70,7 +70,7 @@ impl Tool {
         match &mut program.command {
             Command::Client(cli::Command::Version) => return self.print_version(),
             Command::Snapshot(snapshots::Command::Save { is_etcdctl, .. }) => *is_etcdctl = true,
-            Command::Snapshot(command) => command.default_to_data_dir_of(ServerName::Etcd),
+            Command::Snapshot(command) => command.use_defaults_of_etcd(),
             _ => {}
         }
         program.run(self.grammar())
@@ -109,10 +109,11 @@ impl Tool {
             .subcommands(commands.map(|command| self.renamed(command.clone())))
     }
 
-    /// Puts this tool's name and default data directory into the help texts of a command.
+    /// Puts this tool's name and defaults into the help texts of a command.
     fn renamed(self, mut command: clap::Command) -> clap::Command {
         let rename = |text: &StyledStr| {
             let text = text.to_string().replace("NAME.raft-kv", "NAME.etcd");
+            let text = text.replace("[default: 1000000000]", "[default: 0]");
             text.replace("raft-kv server", "etcd").replace("raft-kv ", &format!("{} ", self.name()))
         };
         if let Some(usage) = command.get_overridden_usage().map(rename) {

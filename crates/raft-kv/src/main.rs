@@ -19,6 +19,7 @@ mod restore;
 mod setup;
 mod snapshots;
 mod trial;
+mod used_revisions;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use etcd_tools::Tool;

@@ -9,6 +9,7 @@ mod report;
 use facts::{Survivor, disks_except, predict_all};
 use histories::Histories;
 use plan::{Action, Plan};
+use replica::{Bump, Forced};
 use report::name_values;
 use server::PeerAddresses;
 use std::path::PathBuf;
@@ -35,6 +36,10 @@ pub struct Options {
     /// or a history that corruption hides
     #[arg(long, requires = "new_cluster")]
     discard_readable_data: bool,
+    /// Raise the revision by this much and compact there; 0 keeps the revision and the history
+    /// [default: a billion, unless the member is intact and was the only voter]
+    #[arg(long, requires = "new_cluster", value_name = "REVISIONS")]
+    bump_revision: Option<u64>,
 }
 
 /// Prints how far each log reaches and what may be lost. With `--new-cluster`, creates the cluster.
@@ -67,7 +72,7 @@ fn recover(options: &Options) -> Result<(), String> {
         print(format!("Warning: {warning}."));
     }
     let losses = losses.into_iter().map(|it| report::of_loss(it, best, &survivors));
-    let revision = match action {
+    let Forced { kept, first } = match action {
         Action::Compare => {
             losses.for_each(print);
             print("Nothing was changed. Add --new-cluster to make it the only member of a new cluster.".to_owned());
@@ -76,7 +81,9 @@ fn recover(options: &Options) -> Result<(), String> {
         Action::Refuse => {
             return Err(format!("{} Nothing was changed.", Vec::from_iter(losses).join("\n")));
         }
-        Action::Force { accepts_loss } => force(best, &survivors, accepts_loss, print)?,
+        Action::Force { accepts_loss } => {
+            force(best, &survivors, accepts_loss, options.bump_revision, print)?
+        }
     };
     if !best.lost_values.is_empty() {
         print(format!(
@@ -85,11 +92,13 @@ fn recover(options: &Options) -> Result<(), String> {
         ));
     }
     print(format!(
-        "{path} is now the only member of a new cluster, at revision {revision}. Start it as \
+        "{path} is now the only member of a new cluster, at revision {kept}. Start it as \
          usual. Then let the other members join without their data: with `raft-kv setup install`, or \
-         with an empty --data-dir and --join. Restart all clients that watch, because lost \
-         revisions will be reused."
+         with an empty --data-dir and --join."
     ));
+    if first > kept {
+        print(format!("The revision is now {first}, and all earlier ones are compacted."));
+    }
     Ok(())
 }
 
@@ -107,8 +116,9 @@ fn force(
     best: &Survivor<'_>,
     survivors: &[Survivor<'_>],
     accepts_loss: bool,
+    revisions: Option<u64>,
     print: impl Fn(String),
-) -> Result<store::Revision, String> {
+) -> Result<Forced, String> {
     let running =
         server::check_all_stopped((&best.cluster, None), &PeerAddresses::default(), &[], &|| false);
     if let Some(why) = running.map_err(|error| error.to_string())? {
@@ -122,10 +132,12 @@ fn force(
     let on_loss = accepts_loss.then_some(&on_loss as _);
     // An exit from here on could leave files of root's, which the member cannot open.
     crate::restore::Interrupt::catch()?;
+    let used = crate::used_revisions::near(best.path, |_| true).map_or(0, |it| it.revision);
+    let bump = Bump { revisions, used, ..Default::default() };
     let forced =
-        server::force_new_cluster(&best.locked, Some(&others), report, &mut cluster, on_loss);
+        server::force_new_cluster(&best.locked, Some(&others), report, &mut cluster, bump, on_loss);
     let given = crate::restore::give_to_owner(best.locked.disk().path(), best.path);
-    let revision = forced.map_err(|error| error.to_string())?;
+    let forced = forced.map_err(|error| error.to_string())?;
     given.map_err(|error| {
         format!(
             "{} is now the only member of a new cluster, but its files could not be given to their \
@@ -133,7 +145,7 @@ fn force(
             best.path.display()
         )
     })?;
-    Ok(revision)
+    Ok(forced)
 }
 
 fn check_same_cluster(survivors: &[Survivor<'_>]) -> Result<(), String> {

@@ -1,20 +1,19 @@
 //! The second half of every restore: the flags that describe the new member, and its directory.
 
 use crate::trial::Trial;
+use crate::used_revisions::{self, Used};
 use cli::Progress;
 use replica::{Dataset, FeatureLevel, Member};
 use rustix::process::geteuid;
-use server::{DataDir, RestoreTarget, ServerName};
+use server::{PeerAddresses, RestoreTarget, ServerName};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use store::Revision;
-use wal::FileDisk;
 
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
-/// More revisions than a cluster is likely to have had after the restored state.
-pub const DEFAULT_BUMP: u64 = 1_000_000_000;
+const DEFAULT_BUMP: u64 = replica::SKIPPED_REVISIONS as u64;
 
 /// The member whose data directory is written. The flags are etcdutl's.
 #[derive(Debug, clap::Args)]
@@ -34,7 +33,8 @@ pub struct Target {
     /// URLs at which peers reach this member
     #[arg(long, value_name = "URLS", default_value = DEFAULT_PEER_URL)]
     initial_advertise_peer_urls: String,
-    /// Raise the revision by this much, so that no revision that clients have seen is reused
+    /// Raise the revision by this much, so that none is reused; 0 keeps the revision and the history,
+    /// for a planned move [default: 1000000000]
     #[arg(long, value_name = "REVISIONS")]
     bump_revision: Option<u64>,
     /// Compact the history at the raised revision, which cancels old watchers
@@ -46,43 +46,57 @@ pub struct Target {
     /// Begin fenced; for `setup install`
     #[arg(long, hide = true, conflicts_with = "trial")]
     fenced: bool,
+    /// Whether the revision stays by default, and the two flags for it need each other.
+    #[arg(skip)]
+    is_of_etcd: bool,
 }
 
 /// A target whose flags are valid, and whose directory was empty.
 pub struct CheckedTarget {
     member: RestoreTarget,
     bump: u64,
+    /// Whether the operator has chosen it, and not the defaults of etcd's tools.
+    is_bump_given: bool,
     trial: Option<Trial>,
     is_fenced: bool,
 }
 
 impl Target {
-    /// Makes the default data directory the one that a server of this name opens.
-    pub fn default_to_data_dir_of(&mut self, server: ServerName) {
+    /// Gives the flags the defaults of etcd's tools.
+    pub fn use_defaults_of_etcd(&mut self) {
+        self.is_of_etcd = true;
         if !self.trial {
-            self.data_dir.get_or_insert_with(|| server.default_data_dir(&self.name));
+            self.data_dir.get_or_insert_with(|| ServerName::Etcd.default_data_dir(&self.name));
         }
     }
 
-    /// Checks the flags and the directory. Without `--bump-revision`, the revision is raised by
-    /// `default_bump`; if that is 0, the flag needs `--mark-compacted`, as in etcdutl.
+    /// Keeps the revision and the history in a trial, unless a flag raises it.
+    pub fn keep_revision_of_trial(&mut self) {
+        if self.trial && self.mark_compacted != Some(true) {
+            self.bump_revision.get_or_insert(0);
+        }
+    }
+
+    /// Checks the flags and the directory.
     ///
     /// # Errors
     /// The cause, and what to do.
-    pub fn check(&self, default_bump: u64) -> Result<CheckedTarget, String> {
-        let bump = self.bump_revision.unwrap_or(default_bump);
-        if self.mark_compacted.unwrap_or(default_bump > 0 && bump > 0) != (bump > 0) {
+    pub fn check(&self) -> Result<CheckedTarget, String> {
+        let bump = self.bump_revision.unwrap_or(if self.is_of_etcd { 0 } else { DEFAULT_BUMP });
+        if self.mark_compacted.unwrap_or(!self.is_of_etcd && bump > 0) != (bump > 0) {
             return Err(
                 "--mark-compacted and a --bump-revision above 0 need each other; give both \
                         or neither"
                     .to_owned(),
             );
         }
+        let is_bump_given = self.bump_revision.is_some();
         if self.trial {
             let trial = Trial::new(self.data_dir.as_deref())?;
             return Ok(CheckedTarget {
                 member: RestoreTarget::new(trial.restore_flags())?,
                 bump,
+                is_bump_given,
                 trial: Some(trial),
                 is_fenced: false,
             });
@@ -100,7 +114,7 @@ impl Target {
         let flags =
             flags.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?)));
         let member = RestoreTarget::new(flags.collect())?;
-        Ok(CheckedTarget { member, bump, trial: None, is_fenced: self.fenced })
+        Ok(CheckedTarget { member, bump, is_bump_given, trial: None, is_fenced: self.fenced })
     }
 
     /// Lets only one of the old `members` become a cluster of its own
@@ -133,7 +147,8 @@ impl Target {
 impl CheckedTarget {
     /// Returns a target whose revision is raised as in a restore of a backup.
     pub fn bumped(member: RestoreTarget, bump: Option<u64>, is_fenced: bool) -> CheckedTarget {
-        CheckedTarget { member, bump: bump.unwrap_or(DEFAULT_BUMP), trial: None, is_fenced }
+        let (bump, is_bump_given) = (bump.unwrap_or(DEFAULT_BUMP), bump.is_some());
+        CheckedTarget { member, bump, is_bump_given, trial: None, is_fenced }
     }
 
     /// Returns the data directory, which may not exist yet.
@@ -162,7 +177,8 @@ impl CheckedTarget {
         dataset.ancestry.refound(found.0, self.trial.is_some());
         dataset.is_fenced = self.is_fenced;
         if self.bump > 0 {
-            dataset.store = (dataset.store.bumped(self.bump))
+            let bump = self.bump_beyond_used(found.0, archived)?;
+            dataset.store = (dataset.store.bumped(bump))
                 .ok_or("the revision would be too large; choose a smaller --bump-revision")?;
         }
         let (revision, interrupt) = (dataset.store.revision(), Interrupt::catch()?);
@@ -181,9 +197,6 @@ impl CheckedTarget {
         }
         write_directory(&self.member, dataset, &interrupt)?;
         self.report(keys, found, revision);
-        if self.is_bumped() {
-            self.warn_if_lower(revision.0, archived);
-        }
         Ok(())
     }
 
@@ -194,12 +207,9 @@ impl CheckedTarget {
             cluster.own, cluster.id
         ));
         cli::print_error(if self.bump > 0 {
-            format!(
-                "The revision is now {revision}, and all earlier ones are compacted.\nIf the old \
-                 cluster's revision was already as high, as after an earlier restore or a forced \
-                 promotion, watchers miss changes. Then restart all clients, or restore into an \
-                 empty directory with a larger --bump-revision."
-            )
+            format!("The revision is now {revision}, and all earlier ones are compacted.")
+        } else if self.is_bump_given {
+            format!("The revision stays at {found}, so later ones of the source would be reused.")
         } else {
             format!(
                 "Warning: revisions after {found} will be reused. Watchers and caches that have seen \
@@ -219,44 +229,48 @@ impl CheckedTarget {
         });
     }
 
-    /// Only warns, because the members that are restored first may already be running.
-    fn warn_if_lower(&self, revision: i64, archived: Result<i64, String>) {
-        let archived = archived.unwrap_or_else(|error| {
+    /// Returns the revisions to add to the `found` one. A sole member passes the highest
+    /// revision that it finds. Several members must agree without meeting, so each only checks.
+    fn bump_beyond_used(&self, found: i64, archived: Result<i64, String>) -> Result<u64, String> {
+        if self.trial.is_some() {
+            return Ok(self.bump);
+        }
+        let revision = archived.unwrap_or_else(|error| {
             cli::print_error(format_args!(
-                "Warning: cannot compare the revision with other histories: {error}."
+                "Warning: cannot compare the revision with the archive's: {error}."
             ));
             0
         });
-        let nearby = directories_near(self.data_dir()).into_iter();
-        let all =
-            nearby.map(|(highest, path)| (highest, format!("the member in {}", path.display())));
-        let all = all.chain([(archived, "a history in the archive".to_owned())]);
-        if let Some((highest, place)) = all.max().filter(|(highest, _)| revision <= *highest) {
-            cli::print_error(format_args!(
-                "Warning: {place} has reached revision {highest}, so clients of that cluster may miss \
-                 changes. Unless it is the one that you are restoring now, restore all members again with \
-                 --bump-revision={}.",
-                DEFAULT_BUMP.saturating_add_signed(highest)
-            ));
+        let (cluster, archived) = (self.member.cluster(), Used { revision, directory: None });
+        let own = cluster.identity();
+        if cluster.first.len() == 1 {
+            let used = used_revisions::near(self.data_dir(), |_| true).unwrap_or_default();
+            // The margin covers the writes after that checkpoint or upload.
+            let ahead = used.max(archived).revision.max(found).abs_diff(found);
+            return Ok(self.bump.max(ahead.saturating_add(self.bump.min(DEFAULT_BUMP))));
+        }
+        // The other members of this restore may be on this machine, or may be archiving already.
+        let is_older = |it: wal::Identity| it.cluster != own.cluster || it.member == own.member;
+        let is_reached = |it: &Used| it.revision >= found.saturating_add_unsigned(self.bump);
+        let in_archive = Some(archived).filter(|it| is_reached(it) && !self.may_be_running());
+        match used_revisions::near(self.data_dir(), is_older).filter(is_reached).max(in_archive) {
+            None => Ok(self.bump),
+            Some(used) => Err(format!(
+                "{} has reached revision {}, so this restore would reuse revisions, and watchers \
+                 would miss changes. Restore every member with --bump-revision={} \
+                 --mark-compacted, including any that is already restored. Nothing was changed",
+                used.place(),
+                used.revision,
+                DEFAULT_BUMP.saturating_add_signed(used.revision)
+            )),
         }
     }
-}
 
-/// Returns the data directories beside and within one, each with the revision of its newest
-/// checkpoint. Runbooks rename the old directory or its `member`, or restore into a new one next to it.
-fn directories_near(data_dir: &Path) -> Vec<(i64, PathBuf)> {
-    let Ok(own) = data_dir.canonicalize() else { return Vec::new() };
-    let entries = own.ancestors().take(2).flat_map(Path::read_dir).flatten().flatten();
-    let others =
-        entries.filter(|it| it.file_type().is_ok_and(|kind| kind.is_dir())).map(|it| it.path());
-    let revision = |path: &Path| {
-        replica::newest_revision(
-            &FileDisk::open_read_only(DataDir::existing(path).ok()?.files).ok()?,
-        )
-    };
-    let restored = DataDir::new(&own);
-    let others = others.filter(|it| *it != restored.root && *it != restored.files);
-    others.filter_map(|path| Some((revision(&path)?, path))).collect()
+    /// Returns whether a member of the restored cluster responds.
+    fn may_be_running(&self) -> bool {
+        let (cluster, addresses) = (self.member.cluster(), PeerAddresses::default());
+        server::check_all_stopped((cluster, None), &addresses, &[], &|| false).is_err()
+    }
 }
 
 /// Describes the feature level of the restored cluster, unless that is the latest.

@@ -22,6 +22,7 @@ mod start;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use crate::backup::{ArchiveFlags, block_on};
 use cluster_directory::{ClusterDirectory, Renewal};
 use pairs::Primary;
 use plan::{Member, Plan};
@@ -66,6 +67,9 @@ pub enum Command {
         /// Also fail if a cluster has written to the archive
         #[arg(long)]
         unused: bool,
+        /// Print the highest revision in the archive instead
+        #[arg(long, hide = true)]
+        revision: bool,
     },
 }
 
@@ -115,7 +119,10 @@ pub fn run(command: Command, global: &cli::Global) -> ExitCode {
         Command::Renew { force, directory } => renew(&directory, force),
         Command::Revoke(options) => revocation::run(&options),
         Command::Rebuild(options) => rebuilding::run(&options),
-        Command::CheckBackup { url, unused } => {
+        Command::CheckBackup { url, revision: true, .. } => {
+            block_on(ArchiveFlags::of(url).highest_revision()).map(|it| it.to_string())
+        }
+        Command::CheckBackup { url, unused, .. } => {
             install::check_backup(&url, unused).map(|()| String::new())
         }
     };

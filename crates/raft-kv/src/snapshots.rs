@@ -6,7 +6,6 @@ use crate::restore::Target;
 use clap::builder::BoolishValueParser;
 use cli::{FileReport, Freshness, Global, Progress};
 use replica::Dataset;
-use server::ServerName;
 use snapshot::{Contents, HashCheck};
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -35,10 +34,10 @@ pub enum Command {
 }
 
 impl Command {
-    /// Makes a restore write, by default, the data directory that a server of this name opens.
-    pub fn default_to_data_dir_of(&mut self, server: ServerName) {
+    /// Gives a restore the defaults of etcd's tools.
+    pub fn use_defaults_of_etcd(&mut self) {
         if let Command::Restore(restore) = self {
-            restore.target.default_to_data_dir_of(server);
+            restore.target.use_defaults_of_etcd();
         }
     }
 }
@@ -46,7 +45,7 @@ impl Command {
 /// The arguments of `snapshot restore`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "An archive is optional. It is only listed, for a warning if --bump-revision is too small."
+    after_help = "An archive is optional. It is only listed, so that the raised revision passes those in it."
 )]
 pub struct Restore {
     /// Path of a snapshot of Raft-KV or etcd, or of member/snap/db of a stopped etcd
@@ -94,7 +93,7 @@ pub fn run(command: Command, global: &Global) -> ExitCode {
                 read(&file, |file, progress| snapshot::status(file, progress))?;
             Ok(FileReport::Status { hash, revision, keys, bytes, version })
         }),
-        Command::Restore(options) => match restore(&options) {
+        Command::Restore(options) => match restore(*options) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
                 cli::print_error(format_args!("Error: {error}"));
@@ -117,8 +116,9 @@ pub fn hash_kv(HashKv { file, rev }: &HashKv, global: &Global) -> ExitCode {
     })
 }
 
-fn restore(options: &Restore) -> Result<(), String> {
-    let target = options.target.check(0)?;
+fn restore(mut options: Restore) -> Result<(), String> {
+    options.target.keep_revision_of_trial();
+    let target = options.target.check()?;
     if options.wal_dir.as_ref().is_some_and(|path| !path.is_empty()) {
         cli::print_error("Warning: ignoring --wal-dir; the log is kept in the data directory.");
     }

@@ -91,7 +91,7 @@ pub use config::{Config, HistoryRetention, RoundBudget, SpaceLimits};
 pub use disk::diagnosis::{Diagnosis, LostEntries, diagnose, diagnose_by_checksums};
 pub use disk::log_write::Persisted;
 pub use disk::member_history::MemberHistory;
-pub use disk::new_cluster::force_new_cluster;
+pub use disk::new_cluster::{Bump, Forced, force_new_cluster};
 pub use disk::pieces::source::{Report, Source};
 pub use disk::pieces::{
     Marks, PieceRepair, RepairStep, combine, readable_after, repair_like_a_start, serve_pieces,

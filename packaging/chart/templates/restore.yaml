@@ -64,6 +64,10 @@ spec:
             {{- with .Values.restore.toRevision }}
             - --to-revision={{ int64 . }}
             {{- end }}
+            {{- $bump := dig "bumpRevision" "" .Values.restore }}
+            {{- if ne (toString $bump) "" }}
+            - --bump-revision={{ int64 $bump }}
+            {{- end }}
           {{- with include "raft-kv.archiveEnv" . | trim }}
           env: {{- nindent 12 . }}
           {{- end }}

@@ -69,7 +69,8 @@ def move_from_etcd(machine: Machine) -> None:
     url = f"https://{machine.address}:2380"
     machine.shell(
         f"raft-kv snapshot restore move.db {page.quoted('--data-dir=')} --name={machine.name} "
-        f"--initial-advertise-peer-urls={url} --initial-cluster={machine.name}={url}"
+        f"--initial-advertise-peer-urls={url} --initial-cluster={machine.name}={url} "
+        "--bump-revision=0"
     )
     machine.shell(page.quoted("chown -R"))
     machine.shell(page.quoted("mv /etc/kubernetes/manifests/etcd.yaml"))

@@ -152,8 +152,12 @@ impl History {
 
     fn state_at(&self, revision: i64) -> Result<State> {
         let (changes, mut state) = (self.0.borrow(), State::new());
-        for at in 2..=revision {
-            match changes.get(&at).ok_or(format!("no client has written revision {at}"))? {
+        // A forced cluster skips a billion revisions.
+        let (mut written, count) = (changes.range(..=revision), revision % 1_000_000_000);
+        for number in 2..=count {
+            let next = written.next().filter(|(at, _)| *at % 1_000_000_000 == number);
+            let (&at, change) = next.ok_or(format!("no client has written revision {number}"))?;
+            match change {
                 Change::Put(key, digest) => _ = state.insert(key.clone(), (at, *digest)),
                 Change::DeletePrefix(prefix) => {
                     state.retain(|key, _| !key.starts_with(prefix.as_bytes()))

@@ -50,6 +50,11 @@ pub(super) struct Source {
 }
 
 impl ArchiveFlags {
+    /// Names an archive that is only listed, which needs no key.
+    pub fn of(url: String) -> ArchiveFlags {
+        ArchiveFlags { backup_url: Some(url), backup_key_file: None }
+    }
+
     pub(super) fn open(&self) -> Result<Source, String> {
         let url =
             self.url().ok_or("no archive is named; give --backup-url, or set ETCD_BACKUP_URL")?;

@@ -381,7 +381,14 @@ impl Installation<'_> {
         }
         self.own_data_dir()?;
         CheckedTarget::bumped(target, self.options.bump_revision, self.other_primary.is_some())
-            .write(dataset, &time, Ok(0))
+            .write(dataset, &time, self.archived_revision())
+    }
+
+    fn archived_revision(&self) -> Result<i64, String> {
+        let Some(url) = &self.bundle.plan.backup_url else { return Ok(0) };
+        let arguments = ["setup", "check-backup", "--revision", url.as_str()];
+        let printed = self.output_as_service(&arguments.map(str::to_owned))?;
+        printed.and_then(|it| it.parse().ok()).ok_or_else(|| "it cannot be listed".to_owned())
     }
 
     fn restore(&self) -> Result<(), String> {
@@ -415,6 +422,10 @@ impl Installation<'_> {
     }
 
     fn run_as_service(&self, arguments: &[String]) -> Result<bool, String> {
+        Ok(self.output_as_service(arguments)?.is_some())
+    }
+
+    fn output_as_service(&self, arguments: &[String]) -> Result<Option<String>, String> {
         let mut variables = settings::parse(&self.settings);
         variables.extend(settings::parse(&self.overrides));
         variables.retain(|(name, _)| !name.starts_with("ETCD_") || *name == "ETCD_HOLD_UPGRADE");

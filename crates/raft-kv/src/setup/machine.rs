@@ -50,12 +50,12 @@ impl Machine {
     }
 
     /// Runs this program as the service's user and with its credentials, because root's rights in
-    /// an archive differ. Returns whether it succeeded; it prints its own errors.
+    /// an archive differ. Returns its standard output if it has succeeded; it prints its own errors.
     pub fn run_as_service(
         &self,
         arguments: &[String],
         variables: &[(&str, &str)],
-    ) -> Result<bool, String> {
+    ) -> Result<Option<String>, String> {
         let own = env::current_exe().map_err(|it| format!("cannot find this program: {it}"))?;
         let mut command = Command::new(&own);
         if let Some((user, group)) = self.service {
@@ -65,9 +65,10 @@ impl Machine {
         }
         command.args(arguments).current_dir("/").stdin(Stdio::null()).env_clear();
         command.envs(env::vars_os().filter(|(name, _)| name == "PATH" || name == "TZ"));
-        let status = command.envs(variables.iter().copied()).status();
+        let output = command.envs(variables.iter().copied()).stderr(Stdio::inherit()).output();
         let program = command.get_program();
-        Ok(status.map_err(|error| format!("cannot run {program:?}: {error}"))?.success())
+        let output = output.map_err(|error| format!("cannot run {program:?}: {error}"))?;
+        Ok(output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned()))
     }
 
     /// Returns the path and text of the unit's drop-in, if there is a service.

@@ -3,6 +3,7 @@
 mod directory;
 mod health;
 mod restored;
+mod revisions;
 #[cfg(feature = "s3")]
 mod s3;
 mod snapshots;

@@ -9,6 +9,7 @@ use crate::checkpoint::work::{CheckpointEvent, CheckpointWork};
 use crate::disk::diagnosis::diagnose;
 use crate::disk::replay_log::replay_log;
 use crate::disk::storage::{Restored, Started, Storage, StorageError, entry_id};
+use crate::state::cluster::following::SKIPPED_REVISIONS;
 use crate::state::cluster::members::{Member, Members, VERSIONS_SKIPPED};
 use crate::state::feature_level::FeatureLevel;
 use crate::state::frozen::FrozenState;
@@ -20,7 +21,46 @@ use std::sync::Arc;
 use store::{ReadError, Revision, Unreadable};
 use wal::{Disk, Identity, LockedDisk, Options, Wal};
 
-/// Makes `own` the only member of a new cluster, durably, and returns the new list and the revision of its store. `first`
+/// The revisions that a new cluster skips, because clients may have seen them with other changes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Bump {
+    /// Their number. By default it is [`SKIPPED_REVISIONS`] if acknowledged writes may be lost, and
+    /// otherwise 0.
+    pub revisions: Option<u64>,
+    /// A revision that another copy of the cluster has reached. If it is higher than the store's,
+    /// the skipped ones follow it.
+    pub used: i64,
+    /// Whether the directory is known to lack writes of its cluster.
+    pub is_behind: bool,
+}
+
+impl Bump {
+    /// Raises the revision, and compacts there. A standby's revisions are those of its source.
+    fn apply(self, state: &mut StateMachine, own: &Member, is_whole: bool) -> io::Result<()> {
+        let has_voters = state.member_list().present().any(|it| it.id != own.id && !it.is_learner);
+        let may_lose = has_voters || self.is_behind || !is_whole;
+        let revisions = self.revisions.unwrap_or(SKIPPED_REVISIONS as u64 * u64::from(may_lose));
+        if revisions == 0 || state.cluster().following.standby().is_some() {
+            return Ok(());
+        }
+        let revision = state.revision().0.max(self.used).saturating_add_unsigned(revisions);
+        if state.bump_to(revision) {
+            return Ok(());
+        }
+        Err(io::Error::other("the revision would be too large; choose a smaller --bump-revision"))
+    }
+}
+
+/// The revisions of a new cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct Forced {
+    /// The last one that it has from the old cluster.
+    pub kept: Revision,
+    /// The one at which it begins.
+    pub first: Revision,
+}
+
+/// Makes `own` the only member of a new cluster, durably, and returns the new list and its revisions. `first`
 /// are the members with which its log begins, and `draw` is a number that nobody has drawn before. Of a damaged log all
 /// is given up that follows the first damage, and with `on_loss` also the entries from the first one
 /// that compares the unrecorded order of a lost value;
@@ -33,18 +73,20 @@ pub fn force_new_cluster<D: Disk>(
     (identity, options): (Identity, Options),
     (first, own): (Vec<Member>, &Member),
     draw: u64,
-    term_min: Term,
+    (term_min, bump): (Term, Bump),
     on_loss: Option<&dyn Fn(Index)>,
-) -> io::Result<(Members, Revision)> {
+) -> io::Result<(Members, Forced)> {
     let disk = locked.disk();
     let start = || Storage::start(locked.clone(), identity, options.clone(), draw);
-    let checkpoint = diagnose(disk).map_err(io::Error::other)?.starts_after;
+    let diagnosis = diagnose(disk).map_err(io::Error::other)?;
+    let (checkpoint, mut is_whole) = (diagnosis.starts_after, diagnosis.is_whole());
     let (last, reader) = Wal::intact_after(entry_id(checkpoint), disk).map_err(io::Error::other)?;
     let started = match start() {
         // What an older copy has forgotten it has promised to the old cluster.
         Err(error)
             if error.can_be_repaired() || matches!(error, StorageError::OlderCopy { .. }) =>
         {
+            is_whole = false;
             Storage::start_over(locked.clone(), identity, options.clone(), draw)
         }
         started => started,
@@ -54,6 +96,7 @@ pub fn force_new_cluster<D: Disk>(
     let mut state = state.unwrap_or_else(|| StateMachine::new(first, &cache));
     match (replay_log(&mut state, &reader, last.index, |_| true), on_loss) {
         (Err(error), Some(on_loss)) if is_of_lost_value(&error) => {
+            is_whole = false;
             on_loss(state.applied().index.next())
         }
         (replayed, _) => replayed?,
@@ -67,7 +110,9 @@ pub fn force_new_cluster<D: Disk>(
         membership: Some(Membership::new([own.id])),
     };
     let members = alone(state.member_list(), own);
-    let frozen = freeze_for(&members, &mut state, base);
+    let kept = state.cluster().following.whole_revision(state.revision().0);
+    bump.apply(&mut state, own, is_whole)?;
+    let frozen = freeze_for(&members, &mut state, base, kept);
     // As a repair, which leaves no earlier checkpoint.
     let written = checkpoints
         .carry_out(CheckpointWork::Repair(frozen, String::new(), [].into()), &mut |_| Ok(false))?;
@@ -76,22 +121,27 @@ pub fn force_new_cluster<D: Disk>(
             "data was corrupted in memory; test the machine's memory, then retry",
         ));
     }
-    let revision = state.revision();
+    let forced = Forced { kept: Revision(kept), first: state.revision() };
     drop((storage, state));
     // The log begins anew after it.
     start().map_err(io::Error::other)?;
-    Ok((members, revision))
+    Ok((members, forced))
 }
 
-/// Returns the first state of the new cluster, without what belongs to the old one.
-fn freeze_for(members: &Members, state: &mut StateMachine, base: LogBase) -> FrozenState {
+/// Returns the first state of the new cluster, without what belongs to the old one. It has
+/// the old one's revisions up to `kept`.
+fn freeze_for(
+    members: &Members,
+    state: &mut StateMachine,
+    base: LogBase,
+    kept: i64,
+) -> FrozenState {
     let mut frozen = FrozenState { schedule: Schedule::default(), ..state.freeze_at(base) };
     let cluster = Arc::make_mut(&mut frozen.cluster);
     cluster.members = members.clone();
     cluster.alarms.forget_removed(members);
     cluster.archived = Index(0);
-    let revision = cluster.following.whole_revision(state.revision().0);
-    cluster.ancestry.refound(revision, cluster.ancestry.is_trial());
+    cluster.ancestry.refound(kept, cluster.ancestry.is_trial());
     if cluster.feature_level >= FeatureLevel::AUTH {
         cluster.auth = Arc::new(cluster.auth.for_new_history());
     }

@@ -215,6 +215,17 @@ impl StateMachine {
         self.store.set_cost_limits(self.feature_level().cost_limits(cost_limits));
     }
 
+    /// Raises the revision and compacts there, as a restore does. Returns false if it is too high.
+    pub(crate) fn bump_to(&mut self, revision: i64) -> bool {
+        self.store.compact_up_to(revision);
+        // The checkpoints of lower levels have no place for this record.
+        if self.feature_level() >= FeatureLevel::FOLLOWING {
+            self.store.set_bump_revision(revision);
+        }
+        self.sweep(i64::MAX, usize::MAX);
+        self.compacted() == revision
+    }
+
     /// Whether compacted revisions are still in memory.
     pub(crate) fn is_sweeping(&self) -> bool {
         self.is_sweeping

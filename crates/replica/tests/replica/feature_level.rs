@@ -130,8 +130,15 @@ fn assert_refused_unchanged(cluster: &mut Cluster, member: NodeId, cause: &str) 
     let refused = Storage::start(disk.clone(), identity, Options::default(), 1).err().unwrap();
     assert!(!refused.can_be_repaired());
     let (locked, log) = (disk.clone().locked().unwrap(), (identity, Options::default()));
-    let forced =
-        replica::force_new_cluster(&locked, log, (first, &own), 1, Term(0), None).unwrap_err();
+    let forced = replica::force_new_cluster(
+        &locked,
+        log,
+        (first, &own),
+        1,
+        (Term(0), replica::Bump::default()),
+        None,
+    )
+    .unwrap_err();
     let diagnosed = replica::diagnose(&disk).unwrap_err();
     for line in [refused.to_string(), forced.to_string(), diagnosed.to_string()] {
         assert!(line.contains(cause) && line.contains("start the newer release"), "{line}");

@@ -423,16 +423,25 @@ fn a_crash_while_a_new_cluster_is_forced_leaves_the_old_or_the_new_one() {
         let options = wal::Options { segment_bytes: 16 << 10, ..wal::Options::default() };
         disk.schedule_fault(operations, wal::Fault::PowerLoss);
         let locked = wal::Lockable::locked(disk.clone()).unwrap();
-        let is_done =
-            force_new_cluster(&locked, (identity, options), (first, &own), 2, Term(1000), None)
-                .is_ok();
+        let is_done = force_new_cluster(
+            &locked,
+            (identity, options),
+            (first, &own),
+            2,
+            (Term(1000), replica::Bump::default()),
+            None,
+        )
+        .is_ok();
         drop(locked);
         disk.cancel_fault();
         cluster.crash(left, || operations % 2 == 0);
         cluster.start(left);
+        let mut contents = contents;
         if cluster.life(left).published.cluster.members.all.len() > 1 {
             assert!(!is_done);
             cluster.start(id(left.0 % 3 + 1));
+        } else {
+            contents.0 += replica::SKIPPED_REVISIONS;
         }
         cluster.elect();
         cluster.tick(3);
@@ -524,7 +533,15 @@ fn whole_state_digests_agree_after_an_upgrade_and_after_a_forced_new_cluster() {
     let identity = wal::Identity { cluster: CLUSTER, member: left.0 };
     let options = wal::Options { segment_bytes: 16 << 10, ..wal::Options::default() };
     let locked = wal::Lockable::locked(cluster.slots[&left].disk.clone()).unwrap();
-    force_new_cluster(&locked, (identity, options), (first, &own), 2, Term(1000), None).unwrap();
+    force_new_cluster(
+        &locked,
+        (identity, options),
+        (first, &own),
+        2,
+        (Term(1000), replica::Bump::default()),
+        None,
+    )
+    .unwrap();
     drop(locked);
     cluster.start(left);
     cluster.elect();

@@ -123,7 +123,15 @@ fn checkpoint_of_a_forced_cluster_is_not_adopted() {
     let own = first.iter().find(|member| member.id == follower).unwrap().clone();
     let locked = wal::Lockable::locked(disk(&cluster, follower)).unwrap();
     let log = (identity(follower), Options::default());
-    replica::force_new_cluster(&locked, log, (first, &own), 1, Term(0), None).unwrap();
+    replica::force_new_cluster(
+        &locked,
+        log,
+        (first, &own),
+        1,
+        (Term(0), replica::Bump::default()),
+        None,
+    )
+    .unwrap();
     corrupt_manifests(&disk(&cluster, leader));
     assert_eq!(attempt(&cluster, leader, &[follower]), RepairStep::Wait);
 }

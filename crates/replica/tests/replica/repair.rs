@@ -150,11 +150,12 @@ fn new_cluster(cluster: &mut Cluster, member: NodeId, disk: &MemoryDisk) -> i64 
         log,
         (first, &own),
         1,
-        Term(0),
+        (Term(0), replica::Bump::default()),
         None,
     )
     .unwrap()
     .1
+    .kept
     .0
 }
 

@@ -136,7 +136,7 @@ fn marker(data_dir: &Path, exclusion: Exclusion, incarnation_id: u64) -> PathBuf
 }
 
 /// Finds the marker of the log that the directory holds now.
-fn find(data_dir: &Path) -> Option<(Exclusion, PathBuf)> {
+pub fn find(data_dir: &Path) -> Option<(Exclusion, PathBuf)> {
     let incarnation = wal::incarnation(&FileDisk::open_read_only(data_dir).ok()?).ok()?;
     let markers = [Exclusion::Diverged, Exclusion::Stale]
         .map(|exclusion| (exclusion, marker(data_dir, exclusion, incarnation.id)));

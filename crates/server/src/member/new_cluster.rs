@@ -12,12 +12,11 @@ use crate::member::start_error::StartError;
 use crate::net::addresses::PeerAddresses;
 use crate::node::peers::probes::{Found, Probe, has_other_history, probe_all};
 use raft::Term;
-use replica::{Report, diagnose};
+use replica::{Bump, Forced, Report, diagnose};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::SystemTime;
 use std::{fs, io};
-use store::Revision;
 use tracing::warn;
 use wal::{FileDisk, LockedDisk};
 use whole_files::Part;
@@ -26,8 +25,8 @@ use whole_files::Part;
 const COPIED_BYTES: usize = 1 << 20;
 const SECTOR_BYTES: usize = 4096;
 
-/// Makes the member of this directory the only one of a new cluster, and returns the revision of
-/// its store. The directory is completed with its own pieces and those of the `others`, which are
+/// Makes the member of this directory the only one of a new cluster, and returns its
+/// revisions. The directory is completed with its own pieces and those of the `others`, which are
 /// `None` if the caller has found it intact. `on_loss` is that of [`replica::force_new_cluster`].
 /// With it, or if a start would fail, the files are first copied to the subdirectory `damaged-...`.
 /// Call [`check_all_stopped`] first.
@@ -39,8 +38,9 @@ pub fn force_new_cluster(
     others: Option<&[FileDisk]>,
     report: Report<'_>,
     cluster: &mut Cluster,
+    bump: Bump,
     on_loss: Option<&dyn Fn(raft::Index)>,
-) -> Result<Revision, StartError> {
+) -> Result<Forced, StartError> {
     let data_dir = locked.disk().path();
     let at = |error| StartError::DataDir { path: data_dir.to_owned(), error };
     let was_removed = || {
@@ -57,20 +57,23 @@ pub fn force_new_cluster(
         let combined = replica::combine(locked.disk(), others, &cluster.first, report);
         combined.map_err(|error| StartError::Storage { path: data_dir.to_owned(), error })?;
     }
+    // The file `MEMBERS` and the mark of an exclusion may know more than the log.
+    let has_voters = cluster.known.present().any(|it| it.id != own.id && !it.is_learner);
+    let bump = Bump { is_behind: has_voters || exclusion::find(data_dir).is_some(), ..bump };
     let log = (cluster.identity(), wal::Options::default());
-    let (members, revision) = replica::force_new_cluster(
+    let (members, forced) = replica::force_new_cluster(
         locked,
         log,
         (cluster.first.clone(), own),
         draw,
-        first_term(),
+        (first_term(), bump),
         on_loss,
     )
     .map_err(at)?;
     cluster.known = members;
     text_files::write_members(data_dir, cluster).map_err(at)?;
     exclusion::clear(data_dir).map_err(at)?;
-    Ok(revision)
+    Ok(forced)
 }
 
 /// Returns the term in which a restored or forced cluster begins: the Unix time in milliseconds.
@@ -106,10 +109,11 @@ pub(super) fn follow_flag(
     if let Some(warning) = unchecked_members(cluster, addresses) {
         warn!("{warning}");
     }
-    let revision = force_new_cluster(locked, None, &mut drop, cluster, None)?.0;
+    let forced = force_new_cluster(locked, None, &mut drop, cluster, Bump::default(), None)?;
     let recorded = text_files::with_reserve(data_dir, || fs::write(data_dir.join(FORCED), ""));
     recorded.and_then(|()| whole_files::sync_directory(data_dir)).map_err(at)?;
-    warn!(revision, "forced a new cluster with this member as its only member");
+    let (revision, kept_revision) = (forced.first.0, forced.kept.0);
+    warn!(revision, kept_revision, "forced a new cluster with this member as its only member");
     Ok(())
 }
 

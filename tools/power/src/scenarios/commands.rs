@@ -12,7 +12,7 @@ const FOLDER: &str = "disk0/root/etc/raft-kv/member";
 
 /// Root restores a snapshot for the service.
 pub fn snapshot_restore(site: &mut Site<'_>) -> Result<Option<Check>> {
-    restore(site, "snapshot restore source/snapshot")
+    restore(site, "snapshot restore source/snapshot --bump-revision=0")
 }
 
 /// Root restores an archive for the service.

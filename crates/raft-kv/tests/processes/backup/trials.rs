@@ -7,9 +7,7 @@ use rustix::process::Signal;
 use crate::support::archive::{Archive, until_archived};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member};
-use crate::support::command::{
-    BINARY, Run as _, assert_prints, client, isolated, put, raft_kv, run, stdout,
-};
+use crate::support::command::{BINARY, Run as _, assert_prints, client, isolated, put, raft_kv};
 use crate::support::members::{has_key, succeeds, with_key};
 use crate::support::running::Running;
 use crate::support::store::until;
@@ -110,44 +108,5 @@ fn drills_for_etcd_start_beside_the_members_whose_ids_they_have() {
             put(&production, "later 1").await;
             assert!(production.members.iter_mut().all(Member::is_running));
         }
-    });
-}
-
-#[test]
-fn restore_warns_of_a_higher_revision_in_the_old_directory_or_the_archive() {
-    block_on(async {
-        let folder = tempfile::tempdir().unwrap();
-        let archive = Archive::in_directory(folder.path());
-        let mut cluster = archive.start_cluster(1).await;
-        let restore =
-            format!("snapshot restore {} --mark-compacted --bump-revision", save(&cluster));
-        let member = &mut cluster.members[0];
-        member.kill();
-        let (flags, old) = (member.restore_flags().join(" "), member.folder.join("data.old"));
-        let variable = [format!("RAFTKV_BACKUP_URL={}", archive.url)];
-        std::fs::remove_dir_all(member.data_dir()).unwrap();
-        let first = run(&variable, &format!("{restore}=5000 {flags}")).await;
-        assert!(!String::from_utf8_lossy(&first.stderr).contains("has reached"));
-        stdout(first);
-        member.start();
-        until_archived(&cluster, 5001, "").await;
-        let member = &mut cluster.members[0];
-        member.kill();
-
-        std::fs::rename(member.data_dir(), &old).unwrap();
-        let second = run(&[], &format!("{restore}=1000 {flags}")).await;
-        assert_prints(
-            &second,
-            true,
-            &["data.old has reached revision 5001", "--bump-revision=1000005001"],
-        );
-        // The manual renames only the folder `member`.
-        std::fs::remove_dir_all(member.files_dir()).unwrap();
-        std::fs::rename(old.join("member"), member.data_dir().join("member.old")).unwrap();
-        let again = run(&[], &format!("{restore}=1000 {flags}")).await;
-        assert_prints(&again, true, &["member.old has reached revision 5001"]);
-        [old, member.data_dir()].iter().for_each(|it| std::fs::remove_dir_all(it).unwrap());
-        let third = run(&variable, &format!("{restore}=1000 {flags}")).await;
-        assert_prints(&third, true, &["in the archive has reached revision 5001"]);
     });
 }

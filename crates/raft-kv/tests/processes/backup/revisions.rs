@@ -1,0 +1,141 @@
+//! No restore or recovery reuses a revision, unless the operator asks for that.
+
+use std::fs;
+
+use crate::support::archive::{Archive, until_archived};
+use crate::support::block_on;
+use crate::support::cluster::{Cluster, Member, wait_until_member_serves};
+use crate::support::command::{BINARY, Run as _, assert_prints, isolated, raft_kv, revision, run};
+use crate::support::kv::status;
+use crate::support::members::{has_key, with_key};
+
+const BILLION: i64 = 1_000_000_000;
+
+/// Saves a snapshot, stops the cluster, and returns the command that restores the file.
+fn save_and_stop(cluster: &mut Cluster) -> String {
+    let file = cluster.folder().join("backup.db").display().to_string();
+    raft_kv("snapshot save").arg(&file).endpoints(&cluster.endpoints()[..1]).succeeds();
+    cluster.members.iter_mut().for_each(Member::kill);
+    format!("snapshot restore {file}")
+}
+
+fn with_flags(restore: &str, member: &Member) -> String {
+    format!("{restore} {}", member.restore_flags().join(" "))
+}
+
+fn wipe(member: &Member) {
+    fs::remove_dir_all(member.data_dir()).unwrap();
+}
+
+/// Starts a member that serves alone, and returns its revision after stopping it again.
+async fn revision_at_start(member: &mut Member) -> i64 {
+    member.start();
+    has_key(member).await;
+    let revision = status(&member.endpoint()).await.unwrap().header.unwrap().revision;
+    member.terminate();
+    revision
+}
+
+#[test]
+fn snapshot_restore_raises_the_revision_except_for_a_move_or_as_etcdutl() {
+    block_on(async {
+        let mut cluster = with_key(1).await;
+        let (saved, etcdutl) = (revision(&cluster).await, cluster.folder().join("etcdutl"));
+        std::os::unix::fs::symlink(BINARY, &etcdutl).unwrap();
+        let restore = with_flags(&save_and_stop(&mut cluster), &cluster.members[0]);
+        for (program, flag, raised) in [
+            (BINARY.as_ref(), "", BILLION),
+            (BINARY.as_ref(), " --bump-revision=0", 0),
+            (etcdutl.as_path(), "", 0),
+        ] {
+            wipe(&cluster.members[0]);
+            isolated(program).words(&format!("{restore}{flag}")).succeeds();
+            assert_eq!(revision_at_start(&mut cluster.members[0]).await, saved + raised, "{flag}");
+        }
+    });
+}
+
+#[test]
+fn sole_member_passes_the_revisions_in_old_directories_and_the_archive() {
+    block_on(async {
+        let folder = tempfile::tempdir().unwrap();
+        let archive = Archive::in_directory(folder.path());
+        let mut cluster = archive.start_cluster(1).await;
+        let restore = with_flags(&save_and_stop(&mut cluster), &cluster.members[0]);
+        wipe(&cluster.members[0]);
+        assert_prints(&run(&[], &restore).await, true, &["now 1000000001"]);
+        cluster.members[0].start();
+        until_archived(&cluster, BILLION + 1, "").await;
+        let member = &mut cluster.members[0];
+        member.kill();
+
+        let old = member.folder.join("data.old");
+        fs::rename(member.data_dir(), &old).unwrap();
+        assert_prints(&run(&[], &restore).await, true, &["now 2000000001"]);
+        // The manual renames only the folder `member`.
+        fs::rename(member.files_dir(), member.data_dir().join("member.old")).unwrap();
+        assert_prints(&run(&[], &restore).await, true, &["now 3000000001"]);
+        [old, member.data_dir()].iter().for_each(|it| fs::remove_dir_all(it).unwrap());
+        let variable = [format!("RAFTKV_BACKUP_URL={}", archive.url)];
+        assert_prints(&run(&variable, &restore).await, true, &["now 2000000001"]);
+    });
+}
+
+#[test]
+fn separate_members_agree_and_refuse_to_reuse_the_revisions_of_an_earlier_restore() {
+    block_on(async {
+        let folder = tempfile::tempdir().unwrap();
+        let archive = Archive::in_directory(folder.path());
+        let mut cluster = archive.start_cluster(3).await;
+        let restore = save_and_stop(&mut cluster);
+        let variable = [format!("RAFTKV_BACKUP_URL={}", archive.url)];
+        // Two of three serve, and the third is restored while they archive.
+        for number in 0..3 {
+            let member = &mut cluster.members[number];
+            fs::rename(member.files_dir(), member.data_dir().join("member.old")).unwrap();
+            let restored = run(&variable, &with_flags(&restore, member)).await;
+            assert_prints(&restored, true, &["now 1000000001"]);
+            member.start();
+            if number > 0 {
+                wait_until_member_serves(member).await;
+                until_archived(&cluster, BILLION + 1, "").await;
+            }
+        }
+        cluster.members.iter_mut().for_each(Member::kill);
+
+        let (member, advice) = (&cluster.members[0], "--bump-revision=2000000001");
+        let again = with_flags(&restore, member);
+        fs::rename(member.files_dir(), member.data_dir().join("member.old-2")).unwrap();
+        assert_prints(&run(&[], &again).await, false, &["member.old-2 has reached", advice]);
+        assert!(!member.files_dir().exists());
+        wipe(member);
+        assert_prints(&run(&variable, &again).await, false, &["archive has reached", advice]);
+        let advised = format!("{again} {advice} --mark-compacted");
+        assert_prints(&run(&variable, &advised).await, true, &["now 2000000002"]);
+    });
+}
+
+#[test]
+fn new_cluster_raises_the_revision_if_it_drops_voters() {
+    block_on(async {
+        let mut cluster = with_key(3).await;
+        let before = revision(&cluster).await;
+        for member in &mut cluster.members {
+            has_key(member).await;
+        }
+        cluster.members.iter_mut().for_each(Member::kill);
+        let [forced, recovered, moved] = &mut cluster.members[..] else { unreachable!() };
+        let recover = |member: &Member, flag: &str| {
+            raft_kv(&format!("recover --new-cluster{flag}")).arg(member.data_dir()).succeeds();
+        };
+        recover(moved, " --bump-revision=0");
+        assert_eq!(revision_at_start(moved).await, before);
+        forced.flags.extend(["--force-new-cluster", "--repeat-force-new-cluster"].map(Into::into));
+        // At the second time each is the only voter, and loses nothing.
+        for _ in 0..2 {
+            assert_eq!(revision_at_start(forced).await, before + BILLION);
+            recover(recovered, "");
+            assert_eq!(revision_at_start(recovered).await, before + BILLION);
+        }
+    });
+}
