@@ -9,6 +9,7 @@ mod digest;
 mod event_queue;
 mod failure;
 mod faults;
+mod fitting;
 mod marks;
 mod network;
 mod node;

@@ -281,11 +281,17 @@ pub enum Mark {
     AuthReceived,
     /// A write is refused by the quota of a prefix.
     QuotaExceeded,
+    /// A leader compacts, because the history would fill the store.
+    HistoryFitted,
+    /// A forced cluster lacks revisions that its old cluster has had.
+    ForcedClusterLacksWrites,
+    /// An empty founder refuses another one, because a third is missing.
+    FounderWaits,
 }
 
 impl Mark {
     /// All marks. Every one of them is required of a set of runs.
-    pub const ALL: [Mark; 139] = [
+    pub const ALL: [Mark; 142] = [
         Mark::OldTail,
         Mark::Conflict,
         Mark::LongConflict,
@@ -425,6 +431,9 @@ impl Mark {
         Mark::AuthRestored,
         Mark::AuthReceived,
         Mark::QuotaExceeded,
+        Mark::HistoryFitted,
+        Mark::ForcedClusterLacksWrites,
+        Mark::FounderWaits,
     ];
 }
 

@@ -5,26 +5,30 @@ use bytes::Bytes;
 use hash64::Hasher;
 use raft::{EntryKind, Fetch, FetchFor, Index, NodeId};
 use replica::{
-    Config, Exclusion, Header, Input, Member, Members, MemoryMember, Outbox, Storage, StorageError,
+    Config, Exclusion, Founding, Header, Input, Member, Members, MemoryMember, Outbox, SpaceLimits,
+    Storage, StorageError,
 };
 use store::{Command, Range};
 use wal::MemoryDisk;
 
 /// A data directory, and the process that runs on it.
 #[derive(Default)]
-pub(super) struct Machine {
+pub(crate) struct Machine {
     pub(super) disk: MemoryDisk,
     /// The file `MEMBERS`.
     pub(super) members: Members,
     /// The marker file `EXCLUDED.*`.
     pub(super) excluded: Option<Exclusion>,
     pub(super) copies: Vec<(MemoryDisk, Members)>,
-    pub(super) process: Option<MemoryMember>,
+    pub(crate) space: SpaceLimits,
+    pub(crate) process: Option<MemoryMember>,
+    /// The founders that the process has met.
+    pub(super) founding: Founding,
 }
 
 impl Machine {
     /// Kills the process, if there is one.
-    pub(super) fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         self.process = None;
         self.disk.process_died();
     }
@@ -41,19 +45,19 @@ impl Machine {
     }
 
     /// Starts the member, unless its own log shows that it is a stale copy.
-    pub(super) fn start(&mut self, id: NodeId, founders: Vec<Member>, draw: u64) {
+    pub(crate) fn start(&mut self, id: NodeId, founders: Vec<Member>, draw: u64) {
         let started = match Storage::start(self.disk.clone(), identity(id), options(), draw) {
             Err(StorageError::OlderCopy { .. }) => return,
             started => started.unwrap_or_else(|error| panic!("n{id} does not start: {error}")),
         };
-        let known_members = self.members.clone();
-        let config = Config { known_members, ..MemoryMember::config(id, founders, draw) };
+        let (known_members, space) = (self.members.clone(), self.space);
+        let config = Config { known_members, space, ..MemoryMember::config(id, founders, draw) };
         self.process = Some(MemoryMember::new(config, started));
     }
 }
 
 /// Handles an input and the disk work that follows from it, and returns the other effects.
-pub(super) fn handle(process: &mut MemoryMember, input: Input) -> Outbox {
+pub(crate) fn handle(process: &mut MemoryMember, input: Input) -> Outbox {
     let (mut inputs, mut outbox) = (vec![input], Outbox::default());
     while !inputs.is_empty() && process.published.exclusion.is_none() {
         process.round(inputs, &mut outbox);

@@ -8,8 +8,11 @@
 //! - a linearizable read at a follower agrees with its leader;
 //! - once the network has healed, no running member contradicts a peer that serves clients, unless
 //!   it waits for a majority of its own voters.
+//!
+//! Besides, a forced cluster reuses no revision of the one that it replaces. Unless the operator has
+//! turned the wait for founders off, a second cluster is founded only after all founders were wiped.
 
-mod member;
+pub(crate) mod member;
 mod world;
 
 use crate::marks::{Mark, Marks};
@@ -47,6 +50,8 @@ pub(crate) fn run(seed: u64, marks: &mut Marks, trace: &mut Trace) {
         marks.sometimes(Mark::DivergedMemberStops, excluded == Exclusion::Diverged);
     }
     marks.sometimes(Mark::ContradictedByLeader, world.was_contradicted);
+    marks.sometimes(Mark::ForcedClusterLacksWrites, world.has_forced_loss);
+    marks.sometimes(Mark::FounderWaits, world.has_founder_waited);
 }
 
 /// Does one thing that operators do, to a random set of members.
@@ -71,6 +76,11 @@ fn operate(world: &mut World<'_>, may_restore: bool) {
         }
         10 => {
             let number = world.rng.next();
+            // The others are often away, as after a reboot without the mounts.
+            if world.rng.one_in(2) {
+                world.partition(&chosen);
+            }
+            world.wiped.extend(&chosen);
             world.restart(&chosen, "wipe", |machine| machine.replace_disk(MemoryDisk::new(number)));
         }
         _ => chosen.first().into_iter().for_each(|id| world.force_new_cluster(*id)),

@@ -7,9 +7,10 @@ use crate::trace::Trace;
 use proto::etcdserverpb::PutRequest;
 use raft::{Body, Message, NodeId, Notice, Term};
 use replica::{
-    Exclusion, FeatureLevel, Input, Member, MemoryMember, Mismatch, NoPeer, PeerMessage, Proposal,
-    ReadState, Reply, RequestId, RequestKind, Standing, Support,
+    Bump, Exclusion, FeatureLevel, Founding, Input, Member, MemoryMember, Mismatch, NoPeer,
+    PeerMessage, Proposal, ReadState, Reply, RequestId, RequestKind, Standing, Support,
 };
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use wal::Lockable as _;
 use wire::log::member_change::Change;
@@ -24,6 +25,16 @@ pub(super) struct World<'a> {
     pub(super) machines: BTreeMap<NodeId, Machine>,
     pub(super) cut: BTreeSet<Pair>,
     pub(super) was_contradicted: bool,
+    pub(super) has_forced_loss: bool,
+    pub(super) has_founder_waited: bool,
+    /// The members that were ever wiped.
+    pub(super) wiped: BTreeSet<NodeId>,
+    /// `--wait-for-founders`.
+    waits: Option<bool>,
+    /// The identity of the first history.
+    founded: Option<u64>,
+    /// The highest revision that any member has served.
+    revision: i64,
     founders: Vec<Member>,
     connected: BTreeSet<Pair>,
     /// Sender, receiver and message, oldest first.
@@ -37,7 +48,7 @@ pub(super) struct World<'a> {
 }
 
 impl<'a> World<'a> {
-    pub(super) fn new(founders: u64, rng: Rng, trace: &'a mut Trace) -> World<'a> {
+    pub(super) fn new(founders: u64, mut rng: Rng, trace: &'a mut Trace) -> World<'a> {
         let founder = |id| Member {
             id: NodeId(id),
             name: format!("n{id}"),
@@ -46,10 +57,16 @@ impl<'a> World<'a> {
             is_learner: false,
         };
         let mut world = World {
+            waits: rng.pick(&[None, Some(false)]),
             rng,
             machines: BTreeMap::new(),
             cut: BTreeSet::new(),
             was_contradicted: false,
+            has_forced_loss: false,
+            has_founder_waited: false,
+            wiped: BTreeSet::new(),
+            founded: None,
+            revision: 0,
             founders: (1..=founders).map(founder).collect(),
             connected: BTreeSet::new(),
             in_flight: VecDeque::new(),
@@ -148,12 +165,25 @@ impl<'a> World<'a> {
         let (founders, draw) = (self.founders.clone(), self.rng.next());
         // The clock may be unset, so safety must not depend on a high term.
         let term = Term(draw % 2 * self.now);
+        let (served, forced) = (self.revision, Cell::new(0));
+        // The copy of a sole voter cannot show that the cluster has continued without it.
+        let has_voters = self.state(id).is_some_and(|it| it.membership.only_voter() != Some(id));
+        let kept = self.state(id).map_or(0, |it| it.view.revision().0);
         self.restart(&[id], "force a new cluster of", |machine| {
             let locked = machine.disk.clone().locked().expect("the member is stopped");
             let (log, members) = ((identity(id), options()), (founders.clone(), &own));
-            let forced = replica::force_new_cluster(&locked, log, members, draw, term, None);
-            machine.members = forced.expect("the disk is sound").0;
+            let first = (term, Bump::default());
+            let new = replica::force_new_cluster(&locked, log, members, draw, first, None);
+            let (members, revisions) = new.expect("the disk is sound");
+            machine.members = members;
+            forced.set(revisions.first.0);
         });
+        self.has_forced_loss = has_voters && kept < served;
+        assert!(
+            forced.get() >= served || !has_voters,
+            "the forced cluster of n{id} continues at {}, but revision {served} was served",
+            forced.get()
+        );
         // Forcing commits the rest of the log, which no leader may have applied before.
         self.check_history(id);
     }
@@ -171,6 +201,7 @@ impl<'a> World<'a> {
             && (founders.iter().all(|founder| founder.id != id)
                 || founders.iter().map(|founder| &founder.id).any(is_witness));
         if machine.process.is_none() && machine.excluded.is_none() && !is_refused {
+            self.machine(id).founding = Founding::new(self.waits);
             self.machine(id).start(id, founders, draw);
             self.handle(id, Input::Tick);
         }
@@ -210,6 +241,10 @@ impl<'a> World<'a> {
         let (status, exclusion) = (process.published.status, process.published.exclusion);
         let has_changed = process.published.view.revision() != before;
         machine.members = process.published.known_members.clone();
+        let (revision, history) =
+            (process.published.view.revision(), process.published.logs.history);
+        self.revision = self.revision.max(revision.0);
+        self.check_founding(id, history);
         self.trace.note(&[id.0, status.term.0, status.applied.0]);
         let is_contradiction = |notice: &Notice| matches!(notice, Notice::Contradicted { .. });
         self.was_contradicted |= outbox.notices.iter().any(is_contradiction);
@@ -250,6 +285,15 @@ impl<'a> World<'a> {
         }
     }
 
+    /// Checks that a second history has begun only by force, or without any founder's data.
+    fn check_founding(&mut self, id: NodeId, history: u64) {
+        if history != 0 && history != *self.founded.get_or_insert(history) {
+            let kept = self.founders.iter().find(|it| !self.wiped.contains(&it.id)).map(|it| it.id);
+            let is_allowed = self.has_forced || self.waits == Some(false);
+            assert!(is_allowed || kept.is_none(), "n{id} is in a new cluster beside {kept:?}");
+        }
+    }
+
     fn check_read(&self, id: NodeId) {
         let Some(process) = self.process(id) else { return };
         let status = process.published.status;
@@ -277,7 +321,7 @@ impl<'a> World<'a> {
             } else if let Err(Mismatch::Stop(exclusion)) = verdict {
                 self.exclude(id, exclusion);
             }
-            is_accepted &= is_member.is_ok() && verdict.is_ok();
+            is_accepted &= is_member.is_ok() && verdict.is_ok() && self.meets(own, &presented);
         }
         if is_accepted {
             self.connected.insert((one, other));
@@ -286,6 +330,14 @@ impl<'a> World<'a> {
                 self.handle(id, Input::Supports(peer, Support::LATEST));
             }
         }
+    }
+
+    /// Notes a valid handshake. Returns false if the member still waits for a founder.
+    fn meets(&mut self, own: &ReadState, peer: &Standing) -> bool {
+        let founders = self.founders.clone();
+        let waits = !self.machine(own.status.id).founding.meet(own, &founders, peer).is_empty();
+        self.has_founder_waited |= waits && !self.wiped.is_empty();
+        !waits
     }
 
     fn would_dial(&self, one: NodeId, other: NodeId) -> bool {

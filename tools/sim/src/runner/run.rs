@@ -3,6 +3,7 @@
 use crate::cluster::Cluster;
 use crate::digest::Digest;
 use crate::failure::{self, Failure};
+use crate::fitting;
 use crate::restores;
 use crate::runner::totals::Totals;
 use crate::scenario::{Overrides, Scenario};
@@ -31,6 +32,7 @@ pub fn run(seed: u64, overrides: &Overrides, traced: bool) -> Result<Report, Box
     let done = failure::catch(|| {
         cluster.run_phases();
         restores::run(seed, &mut cluster.marks, &mut cluster.trace);
+        fitting::run(seed, &mut cluster.marks, &mut cluster.trace);
     });
     let trace = cluster.trace.take_lines();
     match done {
