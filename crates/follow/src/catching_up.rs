@@ -30,9 +30,11 @@ pub(crate) async fn catch_up_with(
     let is_decided =
         |state: &State| state.has_reached(revision) || state.following().difference().is_some();
     let state = timeout(limit, member.until(is_decided)).await.map_err(|_| {
+        let obstacle = member.state().following().obstacle.clone();
         Error::Obstacle(format!(
-            "this cluster is more than {} ms behind its source; see `raft-kv follow status`",
-            limit.as_millis()
+            "this cluster is more than {} ms behind its source; {}",
+            limit.as_millis(),
+            obstacle.as_deref().unwrap_or("see `raft-kv follow status`")
         ))
     })?;
     let difference = state.following().difference().map(str::to_owned);

@@ -66,20 +66,9 @@ pub(crate) async fn copy<H: Host>(
 
     let batch = Batch::new(session, Some(compacted));
     let mut copying = Copying { snapshot, next, batch, bump_revision, passed: 0, progress };
-    if let Some(mut kept) = kept {
-        // The source has forgotten when it deleted keys in the gap. They go as early as possible, so
-        // that the compaction at the end leaves no trace of it.
-        let deleted_at = compacted.min(revision + 1);
+    if let Some(kept) = kept {
         copying.passed = if whole_revision > 0 { compacted } else { 0 };
-        copying.append(host, deleted_at, Some(&mut kept)).await?;
-        copying.batch.commit(host, false).await?;
-        delete_absent(host, &mut copying.batch, kept, deleted_at).await?;
-        // The state at the source's compaction is whole. Completing it frees the versions that it
-        // replaces, so that the source's history finds the space that it has at the source.
-        copying.append(host, compacted, None).await?;
-        if copying.passed > 0 && copying.next.is_some() {
-            copying.complete(host).await?;
-        }
+        copying.cross_gap(host, kept, revision, compacted).await?;
     }
     copying.append(host, i64::MAX, None).await?;
     copying.complete(host).await
@@ -141,6 +130,29 @@ struct Copying<'a, S> {
 }
 
 impl<S: snapshot::Source> Copying<'_, S> {
+    /// Brings a store at `revision` to the one at which the source is `compacted`.
+    async fn cross_gap(
+        &mut self,
+        member: &impl Member,
+        mut kept: KeySet,
+        revision: i64,
+        compacted: i64,
+    ) -> Result<(), Error> {
+        // The source has forgotten when it deleted keys in the gap. They go as early as possible, so
+        // that the compaction at the end leaves no trace of it.
+        let deleted_at = compacted.min(revision + 1);
+        self.append(member, deleted_at, Some(&mut kept)).await?;
+        self.batch.commit(member, false).await?;
+        delete_absent(member, &mut self.batch, kept, deleted_at).await?;
+        // The state at the source's compaction is whole. Completing it frees the versions that it
+        // replaces, so that the source's history finds the space that it has at the source.
+        self.append(member, compacted, None).await?;
+        if self.passed > 0 && self.next.is_some() {
+            self.complete(member).await?;
+        }
+        Ok(())
+    }
+
     /// Commits the last batch of a whole state.
     async fn complete(&mut self, member: &impl Member) -> Result<(), Error> {
         self.batch.message.bump_revision = self.bump_revision;

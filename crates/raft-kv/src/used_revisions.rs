@@ -30,7 +30,7 @@ pub fn near(data_dir: &Path, counts: impl Fn(Identity) -> bool) -> Option<Used> 
         entries.filter(|it| it.file_type().is_ok_and(|kind| kind.is_dir())).map(|it| it.path());
     let used = |path: PathBuf| {
         let disk = FileDisk::open_read_only(DataDir::existing(&path).ok()?.files).ok()?;
-        let revision = replica::newest_revision(&disk)?;
+        let revision = replica::served_revision(&disk)?;
         counts(wal::owner(&disk).ok()?).then_some(Used { revision, directory: Some(path) })
     };
     let own = DataDir::new(&own);

@@ -168,7 +168,7 @@ mod tests {
     }
 
     fn options(new_cluster: bool, discard_readable_data: bool) -> Options {
-        Options { data_dirs: Vec::new(), new_cluster, discard_readable_data }
+        Options { data_dirs: Vec::new(), new_cluster, discard_readable_data, bump_revision: None }
     }
 
     #[test]

@@ -64,13 +64,14 @@ fn give_credentials(site: &mut Site) {
     }
 }
 
-/// Replaces the data of a cluster's only member with a snapshot, and leaves it stopped.
+/// Replaces the data of a cluster's only member with a snapshot, and leaves it stopped. It reuses
+/// revisions, which is the harder case for the other cluster.
 fn restore(site: &mut Site, file: &str) {
     site.kill();
     let member = &mut site.cluster.members[0];
     member.flags.retain(|flag| !flag.starts_with("--follow="));
     std::fs::remove_dir_all(member.data_dir()).unwrap();
-    raft_kv("snapshot restore").arg(file).args(member.restore_flags()).succeeds();
+    raft_kv("snapshot restore --bump-revision=0").arg(file).args(member.restore_flags()).succeeds();
 }
 
 fn create_watch(key: &'static str, range_end: &'static str) -> Vec<u8> {

@@ -229,10 +229,8 @@ async fn use_everything(data: Data, limit: &str, program: Option<PathBuf>) -> us
 
     let mut cluster = Cluster::new(Kind::RaftKv, 1, &[limit]);
     let member = &mut cluster.members[0];
-    stdout(
-        run(format!("snapshot restore {} {}", file.display(), member.restore_flags().join(" ")))
-            .await,
-    );
+    let restore = format!("snapshot restore --bump-revision=0 {}", file.display());
+    stdout(run(format!("{restore} {}", member.restore_flags().join(" "))).await);
     member.program = program;
     member.start();
     assert_eq!(hash(member, revision).await, expected);

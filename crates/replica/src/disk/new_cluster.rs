@@ -24,7 +24,7 @@ use wal::{Disk, Identity, LockedDisk, Options, Wal};
 /// The revisions that a new cluster skips, because clients may have seen them with other changes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Bump {
-    /// Their number. By default it is [`SKIPPED_REVISIONS`] if acknowledged writes may be lost, and
+    /// The number to skip. By default it is [`SKIPPED_REVISIONS`] if acknowledged writes may be lost, and
     /// otherwise 0.
     pub revisions: Option<u64>,
     /// A revision that another copy of the cluster has reached. If it is higher than the store's,

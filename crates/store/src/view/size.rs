@@ -47,11 +47,11 @@ impl AddAssign for Footprint {
 pub struct ChangeSize {
     /// The address of the change.
     pub at: Address,
-    /// Its revision.
+    /// The revision of the change.
     pub revision: i64,
     /// False for a deletion.
     pub is_put: bool,
-    /// The bytes of its record.
+    /// The bytes of the change's own record.
     pub added: Footprint,
     /// The bytes that a compaction frees once it includes the change.
     pub freed: Footprint,

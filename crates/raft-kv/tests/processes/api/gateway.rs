@@ -287,7 +287,7 @@ fn http2_carries_many_large_calls_at_once() {
 #[test]
 fn first_lease_waits_for_the_feature_level_while_a_founder_is_missing() {
     block_on(async {
-        let mut cluster = Cluster::new(Kind::RaftKv, 3, &[]);
+        let mut cluster = Cluster::new(Kind::RaftKv, 3, &["--wait-for-founders=false"]);
         cluster.members[..2].iter_mut().for_each(|member| member.start());
         cluster.members[0].says("ready to serve", 0).await;
         let (status, lease) =

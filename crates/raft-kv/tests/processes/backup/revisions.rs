@@ -72,12 +72,20 @@ fn sole_member_passes_the_revisions_in_old_directories_and_the_archive() {
         let old = member.folder.join("data.old");
         fs::rename(member.data_dir(), &old).unwrap();
         assert_prints(&run(&[], &restore).await, true, &["now 2000000001"]);
+        member.start();
+        until_archived(&cluster, 2 * BILLION + 1, "").await;
+        let member = &mut cluster.members[0];
+        member.terminate();
         // The manual renames only the folder `member`.
         fs::rename(member.files_dir(), member.data_dir().join("member.old")).unwrap();
-        assert_prints(&run(&[], &restore).await, true, &["now 3000000001"]);
+        for _ in 0..2 {
+            assert_prints(&run(&[], &restore).await, true, &["now 3000000001"]);
+            // No client has seen the revision of a restore that never ran.
+            let _ = fs::rename(member.files_dir(), member.data_dir().join("member.old-unused"));
+        }
         [old, member.data_dir()].iter().for_each(|it| fs::remove_dir_all(it).unwrap());
         let variable = [format!("RAFTKV_BACKUP_URL={}", archive.url)];
-        assert_prints(&run(&variable, &restore).await, true, &["now 2000000001"]);
+        assert_prints(&run(&variable, &restore).await, true, &["now 3000000001"]);
     });
 }
 

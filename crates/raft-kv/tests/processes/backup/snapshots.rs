@@ -55,6 +55,9 @@ fn start_restored(member: &mut Member, file: &Path, more: &[&str]) {
     if member.data_dir().exists() {
         fs::remove_dir_all(member.data_dir()).unwrap();
     }
+    // As in etcd, the revision stays unless the test raises it.
+    let more =
+        if more.contains(&BUMP[0]) { more } else { &[more, &["--bump-revision=0"]].concat() };
     stdout(run(BINARY, &restore_words(member, more), file));
     member.start();
 }

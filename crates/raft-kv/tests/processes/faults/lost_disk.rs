@@ -119,7 +119,7 @@ fn wiped_founders_create_nothing_while_another_founder_runs() {
 #[test]
 fn wiped_majority_exits_when_the_member_with_the_data_returns() {
     block_on(async {
-        let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
+        let mut cluster = Cluster::start(Kind::RaftKv, 3, &["--wait-for-founders=false"]).await;
         put(&cluster, WHOLE, "kept").await;
         cluster.members[WHOLE].kill();
         cluster.members[..WHOLE].iter_mut().for_each(wipe);

@@ -73,7 +73,7 @@ fn trial_restore_with_the_id_of_the_source_does_not_replace_it() {
         let (original, member) = (&source.cluster.members[0], &mut trial.cluster.members[0]);
         let mut flags = original.restore_flags();
         flags.retain(|flag| !flag.starts_with("--data-dir"));
-        raft_kv("snapshot restore --data-dir")
+        raft_kv("snapshot restore --bump-revision=0 --data-dir")
             .arg(member.data_dir())
             .arg(&file)
             .args(flags)

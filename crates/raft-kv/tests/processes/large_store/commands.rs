@@ -49,7 +49,8 @@ async fn join_repair_and_recover(cluster: &mut Cluster, meter: &Meter, revision:
     cluster.members.iter_mut().for_each(Member::kill);
 
     let member = &mut cluster.members[1];
-    stdout(meter.run(&format!("recover {} --new-cluster", member.data_dir().display())).await);
+    let recover = "recover --new-cluster --bump-revision=0";
+    stdout(meter.run(&format!("{recover} {}", member.data_dir().display())).await);
     member.start();
     assert_eq!(hash(member, revision).await, expected);
     member.kill();

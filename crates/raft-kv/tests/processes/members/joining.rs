@@ -39,7 +39,7 @@ fn members_that_start_at_once_settle_on_one_connection_a_pair() {
 #[test]
 fn a_member_says_by_name_whom_it_misses() {
     block_on(async {
-        let mut cluster = Cluster::new(Kind::RaftKv, 3, &[]);
+        let mut cluster = Cluster::new(Kind::RaftKv, 3, &["--wait-for-founders=false"]);
         cluster.members[0].start();
         cluster.members[1].start();
         wait_until_member_serves(&mut cluster.members[0]).await;

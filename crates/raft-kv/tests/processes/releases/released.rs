@@ -155,7 +155,8 @@ fn snapshots_restore_keys_leases_and_users() {
             let member = &mut cluster.members[0];
             let file = tempfile::NamedTempFile::new().unwrap();
             fs::write(&file, gunzip(fixture(&format!("{release}/snapshot.db.gz")))).unwrap();
-            let mut args = vec!["snapshot", "restore", file.path().to_str().unwrap()];
+            let mut args =
+                vec!["snapshot", "restore", "--bump-revision=0", file.path().to_str().unwrap()];
             args.extend(member.restore_flags());
             stdout(run(member, &args));
             start(member).await;

@@ -69,10 +69,15 @@ pub(super) fn corrupt_values_of<D: Disk>(
     Ok(corrupt)
 }
 
-/// Returns the revision of the newest checkpoint in a directory; `None` if none can be read.
-pub fn newest_revision<D: Disk>(disk: &D) -> Option<i64> {
+/// Returns the revision of the newest checkpoint in a directory. Returns `None` if none can be read,
+/// or if no client of its cluster has seen it: that of a trial, or of a restore that never had a leader.
+pub fn served_revision<D: Disk>(disk: &D) -> Option<i64> {
     let newest = readable_manifests(disk, wal::owner(disk).ok()?.cluster).ok()?.next()?;
-    Some(newest.store?.revision)
+    let restored = wal::EntryId { term: 1, index: 1 };
+    let is_unused = newest.index == restored.index
+        && wal::Wal::intact_after(restored, disk).is_ok_and(|(last, _)| last == restored);
+    let is_trial = newest.ancestry.is_some_and(|it| it.is_trial);
+    newest.store.map(|it| it.revision).filter(|_| !is_unused && !is_trial)
 }
 
 /// Returns the newest manifest that is not set aside and whose blocks are intact. Without one, a
