@@ -22,7 +22,7 @@ use crate::span::Span;
 use crate::tree::Tree;
 
 pub(crate) use compare::{holds_for, satisfies};
-pub use size::{ChangeSize, Footprint, LEASE_OVERHEAD};
+pub use size::{ChangeKind, ChangeSize, Footprint, LEASE_OVERHEAD};
 
 /// The store at one moment. It is cheap to take and to clone; later writes, compactions and sweeps do
 /// not change it. It keeps alive what it shows, so keep it no longer than it is read.

@@ -114,9 +114,8 @@ fn parts(survey: &Survey) -> impl Iterator<Item = &MemberPart> {
 }
 
 fn compaction(survey: &Survey) -> Option<String> {
-    let setting = |flag: &str| {
-        parts(survey).flat_map(|it| &it.settings).find(|it| it.flag == flag).map(|it| &it.value[..])
-    };
+    let settings = &parts(survey).find(|it| !it.settings.is_empty())?.settings;
+    let setting = |flag: &str| settings.iter().find(|it| it.flag == flag).map(|it| &it.value[..]);
     // A release that does not report the second setting compacts nothing without a retention.
     let mut text =
         match (setting("auto-compaction-retention")?, setting("auto-compaction-retention=0")) {

@@ -4,8 +4,9 @@
 //! or a restarted one decides alike. `docs/reference/storage.md` has the rule.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::time::Duration;
-use store::{Address, ChangeSize, Footprint, Revision, View};
+use store::{Address, ChangeKind, ChangeSize, Footprint, Revision, View};
 
 /// The age below which no history is discarded, because watchers and paged lists still read it.
 const AGE_MIN: Duration = Duration::from_secs(10);
@@ -23,8 +24,8 @@ const HIGH: u64 = 700;
 const LOW: u64 = 600;
 /// The least that a compaction must free.
 const FREED_MIN: u64 = 100;
-/// The newest puts of this size, and all changes between and after them, keep their history. So a
-/// delete by mistake can be undone although a few puts follow it, however full the store is.
+/// A delete keeps its history until later puts have added this much. So a mistake can be undone
+/// although a few puts follow it, however full the store is.
 const LAST_PUTS: u64 = 20;
 /// The changes after which a stretch ends with its revision.
 const STRETCH: u64 = 5;
@@ -56,22 +57,48 @@ impl Pressure {
 /// Consecutive revisions, after the last of which the store can be compacted.
 #[derive(Clone, Copy, Debug, Default)]
 struct Stretch {
+    first: i64,
     last: i64,
+    /// The bytes of the puts other than those in `recreated`.
     put: Footprint,
+    recreated: Footprint,
+    tombstones: Footprint,
+    /// The history that the puts have made.
+    overwritten: Footprint,
+    /// The history that the deletions have made, with the `tombstones`.
     deleted: Footprint,
-    freed: Footprint,
+    /// Whether any of the deletions is no expiry.
+    has_delete: bool,
 }
 
 impl Stretch {
     fn add(&mut self, change: ChangeSize) {
+        let (added, freed) = match change.kind {
+            ChangeKind::Put => (&mut self.put, &mut self.overwritten),
+            ChangeKind::Recreation => (&mut self.recreated, &mut self.overwritten),
+            ChangeKind::Deletion | ChangeKind::Expiry => (&mut self.tombstones, &mut self.deleted),
+        };
+        *added += change.added;
+        *freed += change.freed;
         self.last = change.revision;
-        self.freed += change.freed;
-        *(if change.is_put { &mut self.put } else { &mut self.deleted }) += change.added;
+        self.has_delete |= change.kind == ChangeKind::Deletion;
+    }
+
+    fn freed(&self, of: Dimension) -> u64 {
+        of(self.overwritten) + of(self.deleted)
     }
 
     fn is_full(&self, pressure: Pressure) -> bool {
-        let bytes = |of: Dimension| of(self.put) + of(self.deleted) + of(self.freed);
+        let bytes = |of: Dimension| of(self.put) + of(self.recreated) + self.freed(of);
         DIMENSIONS.into_iter().any(|of| bytes(of) >= pressure.part(of, STRETCH))
+    }
+
+    /// Returns whether `undelete` may need the history of these changes: they delete keys, or replace
+    /// values by far shorter ones. Expired keys do not keep a full store from accepting puts.
+    fn may_be_undone(&self, of: Dimension, is_alarmed: bool) -> bool {
+        self.has_delete
+            || of(self.deleted) > 0 && !is_alarmed
+            || of(self.overwritten) > 2 * of(self.put)
     }
 }
 
@@ -121,7 +148,7 @@ impl Fitting {
         let (_, old) = *self.samples.front().filter(|(at, _)| now >= *at + AGE_MIN)?;
         let target = |of: Dimension| {
             let is_alarmed = pressure.is_alarmed && pressure.thousandths(of) == fullest;
-            self.target_for(of, Pressure { is_alarmed, ..pressure }, old)
+            self.target_for(of, Pressure { is_alarmed, ..pressure }, view.compacted()..=old)
         };
         DIMENSIONS.into_iter().filter_map(target).max()
     }
@@ -138,7 +165,10 @@ impl Fitting {
             let is_open = |it: &&mut Stretch| it.last == change.revision || !it.is_full(pressure);
             match self.stretches.back_mut().filter(is_open) {
                 Some(stretch) => stretch.add(change),
-                None => self.stretches.push_back_mut(Stretch::default()).add(change),
+                None => {
+                    let stretch = Stretch { first: change.revision, ..Stretch::default() };
+                    self.stretches.push_back_mut(stretch).add(change);
+                }
             }
         }
         let unread = changes.next().map(|change| change.at);
@@ -146,30 +176,55 @@ impl Fitting {
         unread.is_none()
     }
 
-    /// Decides for one quota. No revision after `old` may be compacted.
-    fn target_for(&self, of: Dimension, pressure: Pressure, old: i64) -> Option<i64> {
+    /// Decides for one quota, among the revisions from the compacted one to the last old one.
+    fn target_for(
+        &self,
+        of: Dimension,
+        pressure: Pressure,
+        old: RangeInclusive<i64>,
+    ) -> Option<i64> {
         let (used, part) = (of(pressure.used), |thousandths| pressure.part(of, thousandths));
         if used <= part(HIGH) && !pressure.is_alarmed {
             return None;
         }
-        let (mut put, mut deleted) = (0, 0);
-        let last = self.stretches.iter().rposition(|stretch| {
-            (put, deleted) = (put + of(stretch.put), deleted + of(stretch.deleted));
-            put >= part(LAST_PUTS)
-        })?;
-        if used.saturating_sub(deleted) <= part(HIGH) && !pressure.is_alarmed {
+        let (end, tombstones) = self.last_deletes(of, pressure);
+        if used.saturating_sub(tombstones) <= part(HIGH) && !pressure.is_alarmed {
             return None;
         }
         let wanted = used.saturating_sub(part(LOW)).max(part(FREED_MIN));
-        let (mut sum, mut freed, mut target) = (0, 0, None);
-        for stretch in self.stretches.range(..=last).take_while(|it| it.last <= old) {
-            sum += of(stretch.freed);
-            if of(stretch.freed) > 0 && freed < wanted {
-                // Another compaction may have freed all but the last revision of the first stretch.
-                (freed, target) = (sum.saturating_sub(part(STRETCH)), Some(stretch.last));
+        let (mut freed, mut target) = (0, None);
+        for stretch in self.stretches.range(..end).take_while(|it| it.last <= *old.end()) {
+            // Another compaction may have freed all but the last revision of the stretch.
+            let gone = if stretch.first <= *old.start() { part(STRETCH) } else { 0 };
+            let more = stretch.freed(of).saturating_sub(gone);
+            if more > 0 && freed < wanted {
+                (freed, target) = (freed + more, Some(stretch.last));
             }
         }
         target.filter(|_| freed >= part(FREED_MIN))
+    }
+
+    /// Finds the deletes that less than [`LAST_PUTS`] has followed. Returns the number of stretches
+    /// before them, and the bytes of their tombstones.
+    ///
+    /// Puts that bring deleted keys back do not count, because `undelete` makes those, and may need the
+    /// same history for further keys. They do once they are deleted again, or have filled the store.
+    fn last_deletes(&self, of: Dimension, pressure: Pressure) -> (usize, u64) {
+        let (mut end, mut tombstones) = (self.stretches.len(), 0);
+        let (mut put, mut deleted) = (0, if pressure.is_alarmed { u64::MAX } else { 0 });
+        for (index, stretch) in self.stretches.iter().enumerate().rev() {
+            let recreated = of(stretch.recreated).min(deleted);
+            put += of(stretch.put) + recreated;
+            deleted = (deleted - recreated).saturating_add(of(stretch.deleted));
+            tombstones += of(stretch.tombstones);
+            if put >= pressure.part(of, LAST_PUTS) {
+                break;
+            }
+            if stretch.may_be_undone(of, pressure.is_alarmed) {
+                end = index;
+            }
+        }
+        (end, tombstones)
     }
 }
 

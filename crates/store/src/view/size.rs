@@ -1,7 +1,7 @@
 //! The size of a store, as quotas and the memory limit count it.
 
 use super::View;
-use crate::command::Revision;
+use crate::command::{LeaseId, Revision};
 use crate::record::{Address, Record};
 use crate::span::Span;
 use std::ops::{AddAssign, ControlFlow};
@@ -34,12 +34,34 @@ impl Footprint {
         let in_memory = if record.is_separate { SEPARATE_OVERHEAD } else { value as u64 };
         Footprint { size: besides + value as u64, memory: besides + in_memory }
     }
+
+    fn freed_by(change: &Record<'_>, replaced: Option<Record<'_>>) -> Footprint {
+        let mut freed = replaced.as_ref().map_or_else(Footprint::default, Footprint::of);
+        if change.is_tombstone() {
+            freed += Footprint::of(change);
+            freed += Footprint { size: KEY_OVERHEAD, memory: KEY_OVERHEAD };
+        }
+        freed
+    }
 }
 
 impl AddAssign for Footprint {
     fn add_assign(&mut self, other: Footprint) {
         (self.size, self.memory) = (self.size + other.size, self.memory + other.memory);
     }
+}
+
+/// The kind of a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChangeKind {
+    /// A put of a new key or of a live one.
+    Put,
+    /// A put of a key whose deletion was still in the history.
+    Recreation,
+    /// A deletion of a key that has no lease, or whose lease still exists.
+    Deletion,
+    /// A deletion of a key whose lease has ended.
+    Expiry,
 }
 
 /// The effect of one put or deletion of a key on the size of the store.
@@ -49,8 +71,8 @@ pub struct ChangeSize {
     pub at: Address,
     /// The revision of the change.
     pub revision: i64,
-    /// False for a deletion.
-    pub is_put: bool,
+    /// The kind of the change.
+    pub kind: ChangeKind,
     /// The bytes of the change's own record.
     pub added: Footprint,
     /// The bytes that a compaction frees once it includes the change.
@@ -118,7 +140,7 @@ impl View {
         let mut sizes = vec![0; self.quotas().count()];
         for record in self.records(self.address(Revision(self.compacted().max(0) + 1))) {
             let Some(place) = self.quota_of(record.key) else { continue };
-            let freed = self.freed_by(&record);
+            let freed = Footprint::freed_by(&record, self.replaced_by(&record));
             sizes[place] += if is_of_memory { freed.memory } else { freed.size };
         }
         sizes
@@ -126,25 +148,23 @@ impl View {
 
     /// Iterates over the sizes of the changes from an address on.
     pub fn change_sizes(&self, from: Address) -> impl Iterator<Item = ChangeSize> {
-        self.records(from).map(|record| ChangeSize {
-            at: record.at,
-            revision: record.mod_revision,
-            is_put: !record.is_tombstone(),
-            added: Footprint::of(&record),
-            freed: self.freed_by(&record),
+        self.records(from).map(|record| {
+            let prev = self.replaced_by(&record);
+            let has_ended = |lease| lease != 0 && self.lease(LeaseId(lease)).is_none();
+            let kind = match record.version {
+                0 if prev.as_ref().is_some_and(|it| has_ended(it.lease)) => ChangeKind::Expiry,
+                0 => ChangeKind::Deletion,
+                1 if record.link.is_some() => ChangeKind::Recreation,
+                _ => ChangeKind::Put,
+            };
+            let (added, freed) = (Footprint::of(&record), Footprint::freed_by(&record, prev));
+            ChangeSize { at: record.at, revision: record.mod_revision, kind, added, freed }
         })
     }
 
-    fn freed_by(&self, change: &Record<'_>) -> Footprint {
-        // A change turns the previous version into history, even one from before the compaction.
-        let link = change.link.filter(|_| change.version != 1);
-        let prev = link.and_then(|it| self.history.get(it.prev));
-        let mut freed = prev.as_ref().map_or_else(Footprint::default, Footprint::of);
-        if change.is_tombstone() {
-            freed += Footprint::of(change);
-            freed += Footprint { size: KEY_OVERHEAD, memory: KEY_OVERHEAD };
-        }
-        freed
+    /// Returns the version that a change turns into history, even one from before the compaction.
+    fn replaced_by(&self, change: &Record<'_>) -> Option<Record<'_>> {
+        self.history.get(change.link.filter(|_| change.version != 1)?.prev)
     }
 }
 

@@ -1,5 +1,7 @@
 use super::*;
-use store::{Command, Compact, CostLimits, DeleteRange, Put, Store};
+use store::{
+    Command, Compact, CostLimits, DeleteRange, LeaseGrant, LeaseId, LeaseRevoke, Put, Store,
+};
 
 const QUOTA: u64 = 10_000_000;
 const OF_SIZE: Footprint = Footprint { size: QUOTA, memory: u64::MAX };
@@ -82,7 +84,7 @@ fn history_beyond_seven_tenths_is_cut_to_six() {
 fn compaction_waits_until_it_frees_a_tenth() {
     let mut case = Case::new();
     case.add_keys("live", 65);
-    for (percent, expected) in [(71, None), (76, None), (78, Some(67))] {
+    for (percent, expected) in [(71, None), (74, None), (76, Some(65))] {
         case.overwrite(percent);
         assert_eq!(case.fit(), expected, "at {percent} %");
     }
@@ -179,4 +181,51 @@ fn compactions_of_others_are_not_counted_again() {
     case.add_keys("live", 80);
     fitting.note(Duration::ZERO, case.store.revision().0);
     assert_eq!(fitting.target(AGE_MIN, case.store.as_view(), case.pressure()), None);
+}
+
+#[test]
+fn history_of_a_tenth_beside_live_keys_ends_the_alarm() {
+    let mut case = Case::new();
+    case.add_keys("live", 88);
+    case.overwrite(99);
+    assert_eq!(case.fit(), Some(88));
+}
+
+#[test]
+fn undelete_of_some_keys_keeps_the_history_of_the_others() {
+    let mut case = Case::new();
+    let put = |case: &mut Case, prefix, count| {
+        (0..count).for_each(|number| case.put(format!("{prefix}{number}"), 100_000));
+    };
+    put(&mut case, "lost/a", 30);
+    put(&mut case, "lost/b", 15);
+    case.delete("lost");
+    put(&mut case, "lost/a", 30);
+    assert_eq!((case.percent(), case.fit()), (75, None));
+    // Keys that are deleted and put in turns are ordinary writes.
+    case.delete("lost");
+    assert_eq!(case.fit(), Some(30));
+}
+
+#[test]
+fn values_that_were_emptied_keep_their_history() {
+    let mut case = Case::new();
+    for bytes in [100_000, 0] {
+        (0..80).for_each(|number| case.put(format!("key{number}"), bytes));
+    }
+    assert_eq!(case.fit(), None);
+}
+
+#[test]
+fn expired_keys_are_compacted_only_to_end_an_alarm() {
+    let (mut case, id) = (Case::new(), LeaseId(7));
+    case.store.apply(&Command::LeaseGrant(LeaseGrant { id, ttl: 5 })).unwrap();
+    for number in 0..98 {
+        let (key, value) = (format!("key{number}").into(), vec![b'v'; 100_000].into());
+        case.store.apply(&Command::Put(Put { key, value, lease: id, ..Put::default() })).unwrap();
+    }
+    case.store.apply(&Command::LeaseRevoke(LeaseRevoke { id })).unwrap();
+    assert_eq!(case.fit(), None);
+    case.is_alarmed = true;
+    assert_eq!(case.fit(), Some(0));
 }
