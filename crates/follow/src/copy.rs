@@ -57,6 +57,7 @@ pub(crate) async fn copy<H: Host>(
     // The users come first, so that no key is ever here without its protection.
     let users = settings::changed_users(host, &snapshot.auth)?;
     let leases = settings::changed_leases(&state.store, std::mem::take(&mut snapshot.leases));
+    let frees_space = state.following().partial().is_some() || kept.is_some();
     drop(state);
     // The copy needs the space of the history that the source has compacted.
     let compacted_here = compacted.min(revision).max(0);
@@ -64,11 +65,16 @@ pub(crate) async fn copy<H: Host>(
     settings::commit(host, session, first).await?;
     reading.record(host, session).await?;
 
-    let batch = Batch::new(session, Some(compacted));
-    let mut copying = Copying { snapshot, next, batch, bump_revision, passed: 0, progress };
+    let (batch, is_first) = (Batch::new(session, Some(compacted)), whole_revision == 0);
+    let mut copying = Copying { snapshot, next, batch, bump_revision, is_first, progress };
     if let Some(kept) = kept {
-        copying.passed = if whole_revision > 0 { compacted } else { 0 };
-        copying.cross_gap(host, kept, revision, compacted).await?;
+        copying.delete_in_gap(host, kept, compacted.min(revision + 1)).await?;
+    }
+    // The state at the source's compaction is whole, and so is each later one. Completing it frees
+    // the versions that it replaces, so that the source's history finds the space that it has there.
+    copying.append(host, compacted.max(revision), None).await?;
+    if frees_space && !is_first && copying.next.is_some() {
+        copying.complete(host).await?;
     }
     copying.append(host, i64::MAX, None).await?;
     copying.complete(host).await
@@ -124,33 +130,23 @@ struct Copying<'a, S> {
     next: Option<CopiedVersion>,
     batch: Batch,
     bump_revision: i64,
-    /// The revision of a whole state on the way to the snapshot's; 0 if there is none.
-    passed: i64,
+    /// Whether the store has had no whole state yet. Otherwise the copy may pass one on its way.
+    is_first: bool,
     progress: Progress<'a>,
 }
 
 impl<S: snapshot::Source> Copying<'_, S> {
-    /// Brings a store at `revision` to the one at which the source is `compacted`.
-    async fn cross_gap(
+    /// Deletes the keys that the source has deleted in a gap. It has forgotten when, so they go at the
+    /// first revision of the gap, and the compaction at its end leaves no trace of that.
+    async fn delete_in_gap(
         &mut self,
         member: &impl Member,
         mut kept: KeySet,
         revision: i64,
-        compacted: i64,
     ) -> Result<(), Error> {
-        // The source has forgotten when it deleted keys in the gap. They go as early as possible, so
-        // that the compaction at the end leaves no trace of it.
-        let deleted_at = compacted.min(revision + 1);
-        self.append(member, deleted_at, Some(&mut kept)).await?;
+        self.append(member, revision, Some(&mut kept)).await?;
         self.batch.commit(member, false).await?;
-        delete_absent(member, &mut self.batch, kept, deleted_at).await?;
-        // The state at the source's compaction is whole. Completing it frees the versions that it
-        // replaces, so that the source's history finds the space that it has at the source.
-        self.append(member, compacted, None).await?;
-        if self.passed > 0 && self.next.is_some() {
-            self.complete(member).await?;
-        }
-        Ok(())
+        delete_absent(member, &mut self.batch, kept, revision).await
     }
 
     /// Commits the last batch of a whole state.
@@ -171,8 +167,8 @@ impl<S: snapshot::Source> Copying<'_, S> {
                 self.bump_revision = version.mod_revision;
             } else {
                 keys.iter_mut().for_each(|keys| keys.insert(&version.key));
-                // In that state a lease may exist that the snapshot lacks. It must expire after a failover.
-                if version.lease != 0 && version.mod_revision <= self.passed {
+                // An earlier state may have a lease that the snapshot lacks. It must expire after a failover.
+                if version.lease != 0 && !self.is_first {
                     self.batch.message.leases.push(CopiedLease { id: version.lease, ttl: 1 });
                 }
                 self.batch.push(version);

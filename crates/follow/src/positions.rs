@@ -66,10 +66,11 @@ impl Reading {
         !self.continues(state.following().source_position.unwrap_or(unknown), revision)
     }
 
-    /// Returns whether the source has the history that a cluster in this state has adopted. A cluster
-    /// adopts only a history that has all of its revisions, and each restore begins another.
+    /// Returns whether the source has the history that a cluster in this state has adopted, or has
+    /// left it only after that cluster's revision. A cluster adopts only a history that has all of its
+    /// revisions, and each restore begins another.
     pub(crate) fn has_history_of(&self, state: &State) -> bool {
-        self.ancestry.id() != 0 && self.ancestry.id() == state.cluster.ancestry.id()
+        self.ancestry.includes(state.cluster.ancestry.id(), state.store.revision().0)
     }
 
     /// Returns whether the source may have lost revisions of this state. If a snapshot from before

@@ -23,7 +23,7 @@ pub(super) const LATE_MS: u64 = 10_500;
 #[test]
 fn two_clusters_break_no_rule_in_any_life() {
     let mut reached = Reached::default();
-    seeds(20).for_each(|seed| simulate(seed, &mut reached));
+    seeds(32).for_each(|seed| simulate(seed, &mut reached));
     reached.require(&[
         "switched over",
         "switched back",

@@ -348,6 +348,25 @@ fn survivor_of_a_standby_is_recovered_and_promoted() {
 }
 
 #[test]
+fn standby_that_was_behind_follows_a_recovered_source_that_has_lost_nothing() {
+    block_on(async {
+        let mut source = source().await;
+        put(&source.bob(), "key-a", "1").await;
+        let mut standby = source.start_follower(1, &[]).await;
+        standby.succeeds("follow verify").await;
+        standby.kill();
+        put(&source.bob(), "key-a", "2").await;
+        source.kill();
+        let data = source.cluster.members[0].data_dir();
+        stdout(run(&[], &format!("recover {} --new-cluster", data.display())).await);
+        source.start();
+        standby.start();
+        standby.succeeds("follow verify").await;
+        assert_eq!(standby.bob().get_text("key-a").await.unwrap().unwrap(), "2");
+    });
+}
+
+#[test]
 fn cluster_with_data_refuses_to_follow() {
     block_on(async {
         let (source, mut used) = (source().await, Site::new(Kind::RaftKv, 1));
