@@ -6,6 +6,9 @@ mod histories;
 mod plan;
 mod report;
 
+use crate::backup::{ArchiveFlags, block_on};
+use crate::restore::DEFAULT_BUMP;
+use crate::used_revisions::{self, Used};
 use facts::{Survivor, disks_except, predict_all};
 use histories::Histories;
 use plan::{Action, Plan};
@@ -24,7 +27,9 @@ use std::process::ExitCode;
 Stop all members first. Corrupt files and entries of one directory are taken from the others, so
 pass all directories if any is corrupt. If they are intact and on different machines, run the
 command on each, and choose the one with the highest term; if the terms are equal, the one with the
-highest index.")]
+highest index.
+
+An archive is optional. It is only listed, so that the raised revision passes those in it.")]
 pub struct Options {
     /// Data directories of the surviving members, or copies of them
     #[arg(required = true)]
@@ -37,9 +42,10 @@ pub struct Options {
     #[arg(long, requires = "new_cluster")]
     discard_readable_data: bool,
     /// Raise the revision by this much and compact there; 0 keeps the revision and the history
-    /// [default: a billion, unless the member is intact and was the only voter]
-    #[arg(long, requires = "new_cluster", value_name = "REVISIONS")]
-    bump_revision: Option<u64>,
+    #[arg(long, requires = "new_cluster", value_name = "REVISIONS", default_value_t = DEFAULT_BUMP)]
+    bump_revision: u64,
+    #[command(flatten)]
+    archive: ArchiveFlags,
 }
 
 /// Prints how far each log reaches and what may be lost. With `--new-cluster`, creates the cluster.
@@ -81,9 +87,7 @@ fn recover(options: &Options) -> Result<(), String> {
         Action::Refuse => {
             return Err(format!("{} Nothing was changed.", Vec::from_iter(losses).join("\n")));
         }
-        Action::Force { accepts_loss } => {
-            force(best, &survivors, accepts_loss, options.bump_revision, print)?
-        }
+        Action::Force { accepts_loss } => force(best, &survivors, accepts_loss, options, print)?,
     };
     if !best.lost_values.is_empty() {
         print(format!(
@@ -116,7 +120,7 @@ fn force(
     best: &Survivor<'_>,
     survivors: &[Survivor<'_>],
     accepts_loss: bool,
-    revisions: Option<u64>,
+    options: &Options,
     print: impl Fn(String),
 ) -> Result<Forced, String> {
     let running =
@@ -130,10 +134,12 @@ fn force(
         print(format!("discarded entry {index} and all later ones, because it needs a lost value"));
     };
     let on_loss = accepts_loss.then_some(&on_loss as _);
+    // Even the directory of an intact sole voter may be a copy that lacks later writes.
+    let archived = Used::in_archive(block_on(options.archive.highest_revision()));
+    let used = used_revisions::near(best.path, |_| true).unwrap_or_default().max(archived).revision;
+    let bump = Bump { revisions: Some(options.bump_revision), used, ..Bump::default() };
     // An exit from here on could leave files of root's, which the member cannot open.
     crate::restore::Interrupt::catch()?;
-    let used = crate::used_revisions::near(best.path, |_| true).map_or(0, |it| it.revision);
-    let bump = Bump { revisions, used, ..Default::default() };
     let forced =
         server::force_new_cluster(&best.locked, Some(&others), report, &mut cluster, bump, on_loss);
     let given = crate::restore::give_to_owner(best.locked.disk().path(), best.path);

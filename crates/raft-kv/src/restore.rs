@@ -5,7 +5,7 @@ use crate::used_revisions::{self, Used};
 use cli::Progress;
 use replica::{Dataset, FeatureLevel, Member};
 use rustix::process::geteuid;
-use server::{PeerAddresses, RestoreTarget, ServerName};
+use server::{RestoreTarget, ServerName};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use store::Revision;
 
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
-const DEFAULT_BUMP: u64 = replica::SKIPPED_REVISIONS as u64;
+/// The revisions that a restore skips by default.
+pub const DEFAULT_BUMP: u64 = replica::SKIPPED_REVISIONS as u64;
 
 /// The member whose data directory is written. The flags are etcdutl's.
 #[derive(Debug, clap::Args)]
@@ -235,13 +236,7 @@ impl CheckedTarget {
         if self.trial.is_some() {
             return Ok(self.bump);
         }
-        let revision = archived.unwrap_or_else(|error| {
-            cli::print_error(format_args!(
-                "Warning: cannot compare the revision with the archive's: {error}."
-            ));
-            0
-        });
-        let (cluster, archived) = (self.member.cluster(), Used { revision, directory: None });
+        let (cluster, archived) = (self.member.cluster(), Used::in_archive(archived));
         let own = cluster.identity();
         if cluster.first.len() == 1 {
             let used = used_revisions::near(self.data_dir(), |_| true).unwrap_or_default();
@@ -251,12 +246,14 @@ impl CheckedTarget {
         }
         // The other members of this restore may be on this machine, or may be archiving already.
         let is_older = |it: wal::Identity| it.cluster != own.cluster || it.member == own.member;
-        let is_reached = |it: &Used| it.revision >= found.saturating_add_unsigned(self.bump);
-        let in_archive = Some(archived).filter(|it| is_reached(it) && !self.may_be_running());
+        // Writes have followed that checkpoint or upload, so the revision must pass it by far.
+        let near = found.saturating_add_unsigned(self.bump - self.bump.min(DEFAULT_BUMP) / 2);
+        let is_reached = |it: &Used| it.revision >= near;
+        let in_archive = Some(archived).filter(|it| is_reached(it) && !self.is_late());
         match used_revisions::near(self.data_dir(), is_older).filter(is_reached).max(in_archive) {
             None => Ok(self.bump),
             Some(used) => Err(format!(
-                "{} has reached revision {}, so this restore would reuse revisions, and watchers \
+                "{} has reached revision {}, so this restore could reuse revisions, and watchers \
                  would miss changes. Restore every member with --bump-revision={} \
                  --mark-compacted, including any that is already restored. Nothing was changed",
                 used.place(),
@@ -266,10 +263,12 @@ impl CheckedTarget {
         }
     }
 
-    /// Returns whether a member of the restored cluster responds.
-    fn may_be_running(&self) -> bool {
-        let (cluster, addresses) = (self.member.cluster(), PeerAddresses::default());
-        server::check_all_stopped((cluster, None), &addresses, &[], &|| false).is_err()
+    /// Returns whether the other members may have begun without this one. If a member responds at this
+    /// one's own address too, they are those of an earlier cluster.
+    fn is_late(&self) -> bool {
+        let cluster = self.member.cluster();
+        let running = server::running_members(cluster);
+        !running.is_empty() && !running.contains(&cluster.own.into())
     }
 }
 

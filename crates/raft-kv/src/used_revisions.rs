@@ -13,6 +13,18 @@ pub struct Used {
 }
 
 impl Used {
+    /// Takes the archive's highest revision. An archive that cannot be listed must not prevent a
+    /// restore from other data, so that is only reported.
+    pub fn in_archive(highest: Result<i64, String>) -> Used {
+        let revision = highest.unwrap_or_else(|error| {
+            cli::print_error(format_args!(
+                "Warning: cannot compare the revision with the archive's: {error}."
+            ));
+            0
+        });
+        Used { revision, directory: None }
+    }
+
     /// Names the place in a sentence.
     pub fn place(&self) -> String {
         let member = self.directory.as_ref().map(|it| format!("the member in {}", it.display()));

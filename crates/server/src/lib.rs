@@ -25,7 +25,9 @@ pub use datadir::layout::DataDir;
 pub use datadir::rebuild::read_members_for_recovery;
 pub use datadir::scratch::cache as scratch_cache;
 pub use datadir::text_files::read_members;
-pub use member::new_cluster::{check_all_stopped, force_new_cluster, unchecked_members};
+pub use member::new_cluster::{
+    check_all_stopped, force_new_cluster, running_members, unchecked_members,
+};
 pub use member::restore::RestoreTarget;
 pub use member::run::run;
 pub use member::running::{Running, Stopped};

@@ -168,7 +168,13 @@ mod tests {
     }
 
     fn options(new_cluster: bool, discard_readable_data: bool) -> Options {
-        Options { data_dirs: Vec::new(), new_cluster, discard_readable_data, bump_revision: None }
+        Options {
+            data_dirs: Vec::new(),
+            new_cluster,
+            discard_readable_data,
+            bump_revision: 0,
+            archive: crate::backup::ArchiveFlags::of(String::new()),
+        }
     }
 
     #[test]

@@ -185,6 +185,14 @@ pub fn check_all_stopped(
     Ok(unchecked)
 }
 
+/// Returns the members at whose peer URLs they, or a process with TLS, respond.
+pub fn running_members(cluster: &Cluster) -> Vec<raft::NodeId> {
+    let addresses = PeerAddresses::default();
+    let probes = unless_cancelled(probe_all(cluster.known.present(), &addresses), &|| false);
+    let responds = |it: &Probe| [Found::Member(it.member), Found::Refusing].contains(&it.found);
+    probes.into_iter().flatten().filter(responds).map(|it| it.member).collect()
+}
+
 fn is_damaged(data_dir: &Path) -> io::Result<bool> {
     Ok(!diagnose(&FileDisk::open_read_only(data_dir)?).map_err(io::Error::other)?.is_whole())
 }

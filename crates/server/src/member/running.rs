@@ -219,7 +219,7 @@ impl Running {
             missing = missing.join(", "),
             never_joined = never_joined(&self.service).join(", "),
             "waiting for a leader; clients are not served yet. Start a majority of the members, or \
-             see the earlier lines for peers that are unreachable or refuse this member"
+             all founders of a new cluster. See the earlier lines for peers that are unreachable or refuse this member"
         );
     }
 

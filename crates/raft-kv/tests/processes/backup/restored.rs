@@ -68,6 +68,8 @@ fn term_rises_with_each_restore_of_a_snapshot_or_an_archive() {
         );
         assert_prints(&run(&[], &unnamed).await, false, &["separate cluster"]);
         for words in [&newest, &format!("{newest} --to-revision=1"), &snapshot, &snapshot] {
+            // With the same revisions, only the terms tell these restores apart.
+            let words = &format!("{words} --bump-revision=0");
             replace_leader(&mut cluster).await;
             let before = id_and_term(&mut cluster.members[0]).await;
             cluster.members.iter_mut().for_each(Member::kill);

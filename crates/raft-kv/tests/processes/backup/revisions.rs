@@ -109,12 +109,22 @@ fn separate_members_agree_and_refuse_to_reuse_the_revisions_of_an_earlier_restor
                 until_archived(&cluster, BILLION + 1, "").await;
             }
         }
+        // The present cluster is not taken for the first members of the next restore.
+        let elsewhere = format!(
+            "{} --data-dir={}/new",
+            with_flags(&restore, &cluster.members[0]),
+            folder.path().display()
+        );
+        assert_prints(&run(&variable, &elsewhere).await, false, &["archive has reached"]);
         cluster.members.iter_mut().for_each(Member::kill);
 
         let (member, advice) = (&cluster.members[0], "--bump-revision=2000000001");
         let again = with_flags(&restore, member);
         fs::rename(member.files_dir(), member.data_dir().join("member.old-2")).unwrap();
         assert_prints(&run(&[], &again).await, false, &["member.old-2 has reached", advice]);
+        // The old log may have continued far beyond the checkpoint that shows its revision.
+        let slightly_more = format!("{again} --bump-revision=1000000005");
+        assert_prints(&run(&[], &slightly_more).await, false, &["member.old-2 has reached"]);
         assert!(!member.files_dir().exists());
         wipe(member);
         assert_prints(&run(&variable, &again).await, false, &["archive has reached", advice]);
@@ -139,11 +149,11 @@ fn new_cluster_raises_the_revision_if_it_drops_voters() {
         recover(moved, " --bump-revision=0");
         assert_eq!(revision_at_start(moved).await, before);
         forced.flags.extend(["--force-new-cluster", "--repeat-force-new-cluster"].map(Into::into));
-        // At the second time each is the only voter, and loses nothing.
-        for _ in 0..2 {
+        // At the second time each is the only voter. Only `recover` expects an old copy of one.
+        for time in 1..=2 {
             assert_eq!(revision_at_start(forced).await, before + BILLION);
             recover(recovered, "");
-            assert_eq!(revision_at_start(recovered).await, before + BILLION);
+            assert_eq!(revision_at_start(recovered).await, before + time * BILLION);
         }
     });
 }

@@ -338,7 +338,7 @@ fn survivor_sends_a_snapshot_without_waiting_for_a_quorum() {
         votes(&mut cluster, 1).await;
         cluster.members.pop().unwrap().kill();
         let file = cluster.members[0].folder.join("rescue.db");
-        run(&cluster, &format!("snapshot save {}", file.display())).unwrap();
+        run(&cluster, &format!("snapshot save --allow-stale {}", file.display())).unwrap();
         cluster.members[0].says("no quorum confirmed", 0).await;
     });
 }
