@@ -53,8 +53,11 @@ pub(crate) async fn compare(
     let (store, partial, compacted) =
         (&state.store, state.following().partial(), snapshot.compacted);
     let revision = store.revision().0;
-    if partial.and_then(|it| it.snapshot_compacted).is_some_and(|earlier| earlier > compacted) {
-        return Err(Error::obstacle("the source has compacted less than when the copy began"));
+    if has_compacted_less(compacted, state) {
+        return Err(Error::obstacle(
+            "the source has compacted less than when the copy began; if it was restored, run \
+             `raft-kv follow restart`, which discards this copy",
+        ));
     }
     let end = (revision, partial.map_or(u64::MAX, |it| it.next_sub_revision));
     let base = compacted.min(revision).max(store.compacted()).max(1);
@@ -94,6 +97,12 @@ pub(crate) async fn compare(
         return Err(Error::of_key(&kv.key, base, "is missing at the source"));
     }
     Ok(compared)
+}
+
+/// Returns whether a snapshot with this compacted revision cannot continue an interrupted copy.
+pub(crate) fn has_compacted_less(compacted: i64, state: &State) -> bool {
+    let earlier = state.following().partial().and_then(|it| it.snapshot_compacted);
+    earlier.is_some_and(|earlier| earlier > compacted)
 }
 
 impl Comparison<'_> {

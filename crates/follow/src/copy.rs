@@ -4,7 +4,7 @@
 //! the source can return to it. An interrupted copy continues with another snapshot.
 
 use crate::batches::{Batch, copied};
-use crate::comparison::{Absent, Compared, KeySet, compare};
+use crate::comparison::{Absent, Compared, KeySet, compare, has_compacted_less};
 use crate::download::Download;
 use crate::error::Error;
 use crate::host::Host;
@@ -36,6 +36,10 @@ pub(crate) async fn copy<H: Host>(
     settings::keep_protection(host, source.kind, session, &mut snapshot.auth).await?;
     let state = host.state();
     let (revision, compacted) = (state.store.revision().0, snapshot.compacted);
+    // A member that lags catches up with the compaction, but a restored source may never do so.
+    if has_compacted_less(compacted, &state) && reading.shows_restore(&state) {
+        return Err(Error::Difference("the source was restored during the copy".to_owned()));
+    }
     let Compared { next, bump_revision, mut kept, .. } =
         compare(&mut snapshot, &state, progress).await?;
     // After a restore or a forced new cluster, the keys that the source has lost look deleted.

@@ -54,6 +54,9 @@ fn regression_seeds_break_no_rule() {
         710_000_561,
         // Below feature level 20, a second restore of one backup had passed for the first.
         710_001_253,
+        // A restore during a copy left the standby with an obstacle that no advice removed.
+        760_000_294,
+        760_000_794,
     ] {
         println!("RAFT_KV_SEED={seed} RAFT_KV_RUNS=1");
         simulate(seed, &mut Reached::default());
