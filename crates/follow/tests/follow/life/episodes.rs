@@ -57,6 +57,8 @@ fn regression_seeds_break_no_rule() {
         // A restore during a copy left the standby with an obstacle that no advice removed.
         760_000_294,
         760_000_794,
+        // The simulated operator had overlooked the withdrawal of a successor that was then restored.
+        760_000_336,
     ] {
         println!("RAFT_KV_SEED={seed} RAFT_KV_RUNS=1");
         simulate(seed, &mut Reached::default());

@@ -7,6 +7,7 @@ use crate::operators::Order;
 use crate::rules::keys;
 use crate::world::{World, ms};
 use proto::follow::{State, StatusResponse};
+use replica::Kinship;
 use std::rc::Rc;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -47,8 +48,11 @@ impl World {
         }
         let withdrawn_for = sides.into_iter().find(|side| {
             let (own, other) = (self.cluster(*side), self.cluster(side.other()));
+            // A restore of the successor keeps its withdrawal only in its history.
+            let kinship =
+                own.committed.borrow().ancestry.kinship(&other.committed.borrow().ancestry);
             own.following().successor().is_some_and(|it| it.cluster == other.id.get())
-                && other.following().detached_at() > 0
+                && (other.following().detached_at() > 0 || kinship == Kinship::Apart)
         });
         if let Some(side) = withdrawn_for {
             self.obey(side, &[("follow unfence", Order::Unfence)]).await;
