@@ -162,7 +162,11 @@ fn obstacles(
 fn superseded(Successor { cluster, common_revision, .. }: Successor, revision: i64) -> String {
     let own = match common_revision {
         // A successor that has more than this cluster was promoted before a restore of this one.
-        _ if common_revision == 0 || common_revision > revision => {
+        // One that has taken back its place without knowing the common revision reports 1.
+        _ if common_revision == 0
+            || common_revision > revision
+            || common_revision == 1 && revision > 1 =>
+        {
             ", and may lack any of this one's revisions".to_owned()
         }
         _ if revision > common_revision => {

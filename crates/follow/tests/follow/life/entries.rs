@@ -201,8 +201,9 @@ impl World {
         // No cluster knows which revisions a restore has used again.
         if life.restored_at.is_none() {
             let common = own.successor().unwrap().common_revision;
+            // With these two, the status names no range; the monitor checks that.
             assert!(
-                common == 0
+                common <= 1
                     || shared.iter().all(|it| *it <= common || life.was_copy_promoted)
                         && only_here.iter().all(|it| *it > common),
                 "the older cluster knows which revisions only it has: after {common}, {only_here:?}"

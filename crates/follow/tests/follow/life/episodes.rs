@@ -59,6 +59,8 @@ fn regression_seeds_break_no_rule() {
         760_000_794,
         // The simulated operator had overlooked the withdrawal of a successor that was then restored.
         760_000_336,
+        // A status said of shared revisions that they exist only at the fenced cluster.
+        760_004_531,
     ] {
         println!("RAFT_KV_SEED={seed} RAFT_KV_RUNS=1");
         simulate(seed, &mut Reached::default());

@@ -138,8 +138,11 @@ impl World {
 
     fn check_own_revisions_are_named(&self, side: Side, status: &StatusResponse) {
         let successor = self.cluster(side).following().successor().unwrap_or_default();
-        if (1..status.revision).contains(&successor.common_revision) {
-            let range = format!("{} to {}", successor.common_revision + 1, status.revision);
+        if successor.cluster != 0 && successor.common_revision < status.revision {
+            let range = match successor.common_revision {
+                0 | 1 => "may lack any".to_owned(),
+                common => format!("{} to {}", common + 1, status.revision),
+            };
             assert!(
                 status.obstacles.iter().any(|it| it.contains(&range)),
                 "{range} is named: {status:?}"

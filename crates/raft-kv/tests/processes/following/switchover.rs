@@ -199,6 +199,7 @@ fn source_that_has_moved_is_fenced_after_its_second_loss() {
 fn fenced_primary_that_takes_over_from_its_lost_successor_is_the_newer_one() {
     block_on(async {
         let mut first = Site::source(Kind::RaftKv, 1, None).await;
+        first.succeeds("put key-a first").await;
         let mut second = first.start_follower(1, &[]).await;
         assert!(second.succeeds("follow promote --yes").await.contains("cannot follow this"));
         let revision = put(&second.bob(), "key-a", "lost").await;
@@ -209,7 +210,7 @@ fn fenced_primary_that_takes_over_from_its_lost_successor_is_the_newer_one() {
         first.succeeds("follow unfence --yes").await;
         assert!(put(&first.bob(), "key-a", "newer").await > revision + 1_000_000);
         second.start();
-        second.until_obstacle("Revisions 2 to 2 exist only here").await;
+        second.until_obstacle("Revisions 3 to 3 exist only here").await;
         put(&first.bob(), "key-a", "newest").await;
     });
 }
