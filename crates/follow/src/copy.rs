@@ -7,7 +7,7 @@ use crate::batches::{Batch, copied};
 use crate::comparison::{Absent, Compared, KeySet, compare, has_compacted_less};
 use crate::download::Download;
 use crate::error::Error;
-use crate::host::Host;
+use crate::host::{Connection, Host};
 use crate::positions::{Reading, require_protection, users_show_restore};
 use crate::settings;
 use crate::source::Source;
@@ -42,15 +42,8 @@ pub(crate) async fn copy<H: Host>(
     }
     let Compared { next, bump_revision, mut kept, .. } =
         compare(&mut snapshot, &state, progress).await?;
-    // After a restore or a forced new cluster, the keys that the source has lost look deleted.
-    let is_raised = bump_revision > revision || users_show_restore(&snapshot.auth, &state);
-    // The second reading covers a restore after the first one.
-    let is_restored = is_raised && !reading.has_history_of(&state)
-        || Reading::take(source).await?.shows_loss(&state, is_raised);
+    let is_restored = may_have_lost(source, reading, &state, bump_revision, &snapshot.auth).await?;
     let whole_revision = state.following().partial().map_or(revision, |it| it.whole_revision);
-    if is_raised && !is_restored {
-        require_protection(&state, snapshot.auth.is_enabled())?;
-    }
     if whole_revision > 0 && is_restored {
         require_no_loss(&state, kept.as_mut(), &snapshot.auth).await?;
     } else if let Some(kept) = kept.as_mut().filter(|_| whole_revision > 0) {
@@ -82,6 +75,25 @@ pub(crate) async fn copy<H: Host>(
     }
     copying.append(host, i64::MAX, None).await?;
     copying.complete(host).await
+}
+
+/// Returns whether the source may have lost revisions of a state, given the record of a bump and the
+/// users in its snapshot. After a restore or a forced new cluster, the lost keys look deleted.
+async fn may_have_lost(
+    source: &Source<impl Connection>,
+    reading: &Reading,
+    state: &State,
+    bump_revision: i64,
+    users: &Auth,
+) -> Result<bool, Error> {
+    let is_raised = bump_revision > state.store.revision().0 || users_show_restore(users, state);
+    // The second reading covers a restore after the first one.
+    let may_have_lost = is_raised && !reading.has_history_of(state)
+        || Reading::take(source).await?.shows_loss(state, is_raised);
+    if is_raised && !may_have_lost {
+        require_protection(state, users.is_enabled())?;
+    }
+    Ok(may_have_lost)
 }
 
 /// Fails if the source's revision or position shows a restore that [`copy`] would refuse. The `state`
