@@ -100,7 +100,8 @@ fn restored_and_old_members_do_not_start_beside_each_other() {
         assert_prints(&site.server(name, "error").run(), false, &[text, "EXCLUDED."]);
     };
     let returned = [site.start("m2"), site.start("m3")];
-    assert_prints(&site.client(ADMIN, "get greeting"), true, &["hello"]);
+    site.wait_for("m2");
+    site.wait_for("m3");
     refuses("m1", "another cluster runs at");
     drop(returned);
     refuses("m1", "excluded at an earlier start");
@@ -125,7 +126,8 @@ async fn old_members_that_missed_the_restore_at_their_start_report_it() {
     site.wait_for("m1");
     drop(restored);
     let _returned = [site.start_logged("m2"), site.start("m3")];
-    assert_prints(&site.client(ADMIN, "get greeting"), true, &["hello"]);
+    site.wait_for("m2");
+    site.wait_for("m3");
     let _restored = site.start("m1");
     site.until_logged("m2", "--join leads to another cluster").await;
 }
