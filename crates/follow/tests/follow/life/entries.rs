@@ -128,7 +128,7 @@ impl World {
         let is_forced = self.life().side(side).orders.contains(&Order::ForcedTakeOver);
         let is_current = before.follows() && before.difference().is_none();
         // A successor that has withdrawn is no source any more, and `follow unfence` takes back.
-        let has_successor = before.successor().is_some() && !self.life().has_left;
+        let has_successor = before.successor().is_some() && !self.are_apart();
         let is_in_contact = before.counterpart() == other.id.get()
             && !before.is_stopped
             && (before.follows() || has_successor)

@@ -61,6 +61,8 @@ fn regression_seeds_break_no_rule() {
         760_000_336,
         // A status said of shared revisions that they exist only at the fenced cluster.
         760_004_531,
+        // A rule had taken the restore of an independent copy for the successor that it has replaced.
+        780_000_863,
     ] {
         println!("RAFT_KV_SEED={seed} RAFT_KV_RUNS=1");
         simulate(seed, &mut Reached::default());
