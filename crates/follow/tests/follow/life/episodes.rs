@@ -63,6 +63,8 @@ fn regression_seeds_break_no_rule() {
         760_004_531,
         // A rule had taken the restore of an independent copy for the successor that it has replaced.
         780_000_863,
+        // A rule had expected no report from a primary that still watches an earlier one's URLs.
+        790_000_812,
     ] {
         println!("RAFT_KV_SEED={seed} RAFT_KV_RUNS=1");
         simulate(seed, &mut Reached::default());

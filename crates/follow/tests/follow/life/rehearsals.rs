@@ -94,7 +94,10 @@ impl World {
                 .any(|it| it.of_rivals.borrow().values().any(Option::is_some));
             // A cluster that was forced to become primary may never have had a source.
             let own = production.following();
-            assert_eq!(is_reported, own.promoted_at() > 0 && own.source != 0 && !own.is_stopped);
+            let watches_source = own.source != 0 && !own.is_stopped;
+            // An earlier primary had these URLs, and the standby has an id that production does not know.
+            let is_unknown = !own.rivals.is_empty() && own.source != self.cluster(standby).id.get();
+            assert_eq!(is_reported, own.promoted_at() > 0 && (watches_source || is_unknown));
         }
         self.reach(if has_withdrawn { "rehearsal has withdrawn" } else { "rehearsal was fenced" });
         self.must(standby, Order::Restart).await;
