@@ -65,6 +65,8 @@ fn regression_seeds_break_no_rule() {
         780_000_863,
         // A rule had expected no report from a primary that still watches an earlier one's URLs.
         790_000_812,
+        // The simulated operator had read the advice only during a denial of one probe.
+        800_000_166,
     ] {
         println!("RAFT_KV_SEED={seed} RAFT_KV_RUNS=1");
         simulate(seed, &mut Reached::default());

@@ -59,6 +59,14 @@ impl World {
         }
         let primary = withdrawn_for.into_iter().chain(sides).find(|it| self.accepts_writes(*it));
         let standby = primary.expect("the primary stays").other();
+        // A change of users may end a token between a login and its call, which the next probe corrects.
+        let is_denied = |member| {
+            SimHost::at(self, standby, member)
+                .probed_contact()
+                .failure
+                .is_some_and(|it| it.is_denial())
+        };
+        self.eventually("no member is denied", || !(0..MEMBERS).any(is_denied)).await;
         if self.accepts_writes(standby) {
             // After a restore or `follow stop` neither cluster watches the other, as the monitor checks.
             for order in [Order::Fence, Order::RestartWithUrls] {
