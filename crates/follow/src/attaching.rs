@@ -171,12 +171,23 @@ async fn find<H: Host>(
     require_trusted(host, &request.urls)?;
     let lists = [&request.urls[..], &state.following().urls, host.urls()];
     let urls = lists.into_iter().find(|it| !it.is_empty()).unwrap_or_default();
-    // The configured addresses may have been reused since the source has moved away from them.
     let (learned, known) = (learned_urls(host), state.following().counterpart());
     let learned = if request.urls.is_empty() { &learned[..] } else { &[] };
-    let source = match Source::first_of(host, learned, 0, &|it| it.require(known)).await {
-        Ok(source) => source,
-        Err(_) => Source::first_of(host, urls, 0, &|it| it.require(0)).await?,
+    let at_learned = Source::first_of(host, learned, 0, &|it| it.require(known)).await;
+    let source = match (at_learned, Source::first_of(host, urls, 0, &|it| it.require(0)).await) {
+        // Either the flags name a new source, or the old one has left its addresses to another cluster.
+        (Ok(old), Ok(new)) if old.cluster != new.cluster => {
+            return Err(Error::Obstacle(format!(
+                "{} leads to cluster {:x}, but the source {:x} still responds at {}. Repeat the \
+                 command with the URLs of the one to follow. Nothing was changed",
+                urls.join(","),
+                new.cluster,
+                old.cluster,
+                learned.join(",")
+            )));
+        }
+        (Ok(source), _) | (_, Ok(source)) => source,
+        (Err(_), Err(error)) => return Err(error),
     };
     if Own::new(host, state).has_withdrawn(source.cluster, &source.ancestry) {
         return Err(Error::Obstacle(format!(

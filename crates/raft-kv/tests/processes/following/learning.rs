@@ -92,3 +92,22 @@ fn status_and_failover_name_the_limits_that_the_primary_has_raised() {
         standby.succeeds("status").await;
     });
 }
+
+#[test]
+fn restart_without_urls_refuses_to_choose_between_a_changed_flag_and_the_learned_members() {
+    block_on(async {
+        let (mut first, other) = (with_key(1).await, with_key(1).await);
+        let flag = format!("--follow=http://{}", first.members[0].endpoint());
+        let mut standby = Cluster::start(Kind::RaftKv, 1, &[&flag]).await;
+        replace_member(&mut first, &standby).await;
+        let url = format!("http://{}", other.members[0].endpoint());
+        standby.members[0].kill();
+        standby.members[0].set_flag("follow", &url);
+        standby.members[0].start();
+        until_copied(&first, &standby, "first").await;
+        let refusal = run(&standby, "follow restart --yes").unwrap_err();
+        assert!(refusal.contains("still responds"), "{refusal}");
+        succeeds(&standby, &format!("follow restart --yes {url}"));
+        until_copied(&other, &standby, "other").await;
+    });
+}
