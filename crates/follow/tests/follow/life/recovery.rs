@@ -59,14 +59,7 @@ impl World {
         }
         let primary = withdrawn_for.into_iter().chain(sides).find(|it| self.accepts_writes(*it));
         let standby = primary.expect("the primary stays").other();
-        // A change of users may end a token between a login and its call, which the next probe corrects.
-        let is_denied = |member| {
-            SimHost::at(self, standby, member)
-                .probed_contact()
-                .failure
-                .is_some_and(|it| it.is_denial())
-        };
-        self.eventually("no member is denied", || !(0..MEMBERS).any(is_denied)).await;
+        self.until_admitted(standby).await;
         if self.accepts_writes(standby) {
             // After a restore or `follow stop` neither cluster watches the other, as the monitor checks.
             for order in [Order::Fence, Order::RestartWithUrls] {
@@ -113,6 +106,18 @@ impl World {
         if self.accepts_writes(side.other()) && !is_green(&self.status(side)) {
             self.obey(side, &TO_STANDBY).await;
         }
+    }
+
+    /// Waits until no member's probe is denied. A change of users may end a token between a login and its
+    /// call, which the next probe corrects.
+    async fn until_admitted(self: &Rc<World>, side: Side) {
+        let is_denied = |member| {
+            SimHost::at(self, side, member)
+                .probed_contact()
+                .failure
+                .is_some_and(|it| it.is_denial())
+        };
+        self.eventually("no member is denied", || !(0..MEMBERS).any(is_denied)).await;
     }
 
     /// Waits until the monitor has checked the present roles, unless all is well already.
