@@ -1,6 +1,7 @@
 use std::fmt;
 use std::future::{Future, pending};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use proto::etcdserverpb::alarm_request::AlarmAction;
@@ -265,6 +266,15 @@ impl Client {
     /// Renews a lease once, resetting it to its full TTL. The response has a TTL of 0 if the lease
     /// no longer exists.
     pub async fn renew_lease(&self, id: i64) -> Result<LeaseKeepAliveResponse, Error> {
+        self.renew_lease_urgently(id, Duration::MAX).await
+    }
+
+    /// Renews a lease once, and waits at most `silence_max` before it also tries the next endpoint.
+    pub(crate) async fn renew_lease_urgently(
+        &self,
+        id: i64,
+        silence_max: Duration,
+    ) -> Result<LeaseKeepAliveResponse, Error> {
         let rpc = |channel, request: Request<LeaseKeepAliveRequest>| async move {
             let requests = request.map(tokio_stream::once);
             let mut answers =
@@ -272,7 +282,8 @@ impl Client {
             let answer = answers.message().await?;
             answer.map(Response::new).ok_or_else(|| Status::unavailable("no answer"))
         };
-        self.endpoints.open(LeaseKeepAliveRequest { id }, rpc).await.map(|(_, response)| response)
+        let request = LeaseKeepAliveRequest { id };
+        self.endpoints.open_urgently(silence_max, request, rpc).await.map(|(_, response)| response)
     }
 
     /// Returns a lease's remaining TTL in seconds (-1 if it does not exist) and, if `keys` is set,

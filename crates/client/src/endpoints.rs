@@ -145,7 +145,8 @@ impl Endpoints {
     ) -> Pin<Box<dyn Future<Output = Result<Bytes, Error>> + Send + '_>> {
         Box::pin(async move {
             let rpc = |channel, request| unary::send(channel, path, request);
-            self.call_with_token(repeat, request, rpc).await.map(|(_, response)| response)
+            let answer = self.call_with_token(repeat, self.deadlines(), request, rpc).await;
+            answer.map(|(_, response)| response)
         })
     }
 
@@ -160,14 +161,13 @@ impl Endpoints {
         Q: Clone,
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        self.call_with_token(Repeat::Safe, request, rpc).await
+        self.open_urgently(Duration::MAX, request, rpc).await
     }
 
-    /// Makes a call with the current token, and retries with a new one if the server rejects it.
-    /// That is safe for writes too, because a rejected request was not applied.
-    async fn call_with_token<Q, A, F>(
+    /// Like [`Endpoints::open`], but also tries the next endpoint after `silence_max` at the latest.
+    pub(crate) async fn open_urgently<Q, A, F>(
         &self,
-        repeat: Repeat,
+        silence_max: Duration,
         request: Q,
         rpc: impl Fn(Channel, Request<Q>) -> F,
     ) -> Result<(usize, A), Error>
@@ -175,7 +175,25 @@ impl Endpoints {
         Q: Clone,
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        let (deadlines, rotation) = (self.deadlines(), self.rotation());
+        let mut deadlines = self.deadlines();
+        deadlines.silence = deadlines.silence.min(silence_max);
+        self.call_with_token(Repeat::Safe, deadlines, request, rpc).await
+    }
+
+    /// Makes a call with the current token, and retries with a new one if the server rejects it.
+    /// That is safe for writes too, because a rejected request was not applied.
+    async fn call_with_token<Q, A, F>(
+        &self,
+        repeat: Repeat,
+        deadlines: Deadlines,
+        request: Q,
+        rpc: impl Fn(Channel, Request<Q>) -> F,
+    ) -> Result<(usize, A), Error>
+    where
+        Q: Clone,
+        F: Future<Output = Result<Response<A>, Status>>,
+    {
+        let rotation = self.rotation();
         let mut retries = 0;
         loop {
             let token = self.token_by(deadlines).await?;

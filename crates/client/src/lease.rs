@@ -11,6 +11,9 @@ use crate::{Client, Error};
 
 /// Renewals in each time-to-live.
 const RENEWALS: u32 = 3;
+/// A renewal also goes to the next endpoint after this fraction of the lease's remaining time, because
+/// the request timeout may be longer than the lease.
+const SILENCE_PART: u32 = 6;
 /// Pause before a renewal that failed is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -116,7 +119,7 @@ async fn renew(client: &Client, id: i64, lives_until: &watch::Sender<Deadline>) 
         let renewal = async {
             // By the time that is left: the last answer may have taken most of the time-to-live.
             Deadline::now().plus(expires.remaining() / RENEWALS).passed().await;
-            renew_once(client, id).await
+            renew_once(client, id, expires).await
         };
         let renewed = tokio::select! {
             renewed = renewal => renewed,
@@ -133,10 +136,10 @@ async fn renew(client: &Client, id: i64, lives_until: &watch::Sender<Deadline>) 
 
 /// Renews a lease once, however often that must be tried. Returns the time until which it
 /// certainly lives, or `None` if there is no such lease any more.
-async fn renew_once(client: &Client, id: i64) -> Option<Deadline> {
+async fn renew_once(client: &Client, id: i64, expires: Deadline) -> Option<Deadline> {
     loop {
         let sent = Deadline::now();
-        match client.renew_lease(id).await {
+        match client.renew_lease_urgently(id, expires.remaining() / SILENCE_PART).await {
             Ok(renewed) => return (renewed.ttl > 0).then(|| sent.plus(seconds(renewed.ttl))),
             Err(_) => sleep(RETRY_PAUSE).await,
         }
