@@ -20,21 +20,26 @@ const SEARCH_PAUSE: Duration = Duration::from_millis(20);
 /// A running command and its descendants.
 pub(crate) struct Job {
     command: Pid,
-    /// Children that this program had before, such as the `tee` of `2> >(tee log)` in bash.
-    inherited: Vec<Pid>,
+    /// The `NAME=value` by which the command's orphans are recognized. It is needed only if this
+    /// program had children before, as after a script's `exec`, because it adopts their orphans too.
+    mark: Option<String>,
+    /// The result of the last search. These stay part of the job when their parents exit.
+    found: Vec<Pid>,
     exit: JoinHandle<io::Result<ExitStatus>>,
 }
 
 impl Job {
-    pub(crate) fn start(command: &mut Command) -> io::Result<Job> {
-        let inherited = children(&processes().unwrap_or_default(), getpid()).collect();
+    /// Starts a command with an environment variable whose value no other process has.
+    pub(crate) fn start(command: &mut Command, name: &str, value: &str) -> io::Result<Job> {
+        let has_children = children(&processes().unwrap_or_default(), getpid()).next().is_some();
         // A process whose parent exits then becomes a child of this program, and is still found.
         #[cfg(target_os = "linux")]
         let _ = rustix::process::set_child_subreaper(Some(getpid()));
-        let command = Pid::from_child(&command.spawn()?);
+        let command = Pid::from_child(&command.env(name, value).spawn()?);
         Ok(Job {
             command,
-            inherited,
+            mark: has_children.then(|| format!("{name}={value}")),
+            found: vec![command],
             exit: tokio::task::spawn_blocking(move || reap_until(command)),
         })
     }
@@ -51,7 +56,7 @@ impl Job {
 
     /// Sends SIGTERM to all processes, and SIGKILL to those that are left after `grace`. Returns
     /// when they have exited, with the processes that this user may not kill.
-    pub(crate) async fn stop(&self, grace: Duration) -> Vec<Pid> {
+    pub(crate) async fn stop(&mut self, grace: Duration) -> Vec<Pid> {
         let deadline = Instant::now() + grace;
         for process in self.running() {
             let _ = kill_process(process, Signal::TERM);
@@ -73,18 +78,27 @@ impl Job {
 
     /// Returns the processes that have not exited. Parents come first, so that a shell gets its
     /// signal before it can continue with its next line.
-    fn running(&self) -> Vec<Pid> {
-        let Some(mut all) = processes() else {
+    fn running(&mut self) -> Vec<Pid> {
+        let Some(all) = processes() else {
             return Vec::from_iter((!self.exit.is_finished()).then_some(self.command));
         };
-        all.retain(|process| !self.inherited.contains(&process.id));
-        let (mut found, mut next) = (vec![getpid()], 0);
+        let is_own = |id: &Pid| {
+            self.found.contains(id) || self.mark.as_ref().is_none_or(|it| has_variable(*id, it))
+        };
+        let (mut found, mut next) = (Vec::from_iter(children(&all, getpid()).filter(is_own)), 0);
         while let Some(&parent) = found.get(next) {
             found.extend(children(&all, parent));
             next += 1;
         }
-        found.split_off(1)
+        self.found.clone_from(&found);
+        found
     }
+}
+
+/// Returns whether a process was started with this `NAME=value`.
+fn has_variable(process: Pid, variable: &str) -> bool {
+    let all = std::fs::read(format!("/proc/{}/environ", process.as_raw_nonzero()));
+    all.is_ok_and(|all| all.split(|byte| *byte == 0).any(|it| it == variable.as_bytes()))
 }
 
 /// Waits for a child, and meanwhile collects the adopted processes that exit.

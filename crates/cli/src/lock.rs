@@ -8,7 +8,7 @@ use bytes::Bytes;
 use proto::etcdserverpb::RangeResponse;
 use raft_kv_client::{self as client, Client, Error, Get, LockGuard, Txn};
 use rustix::process::Signal;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::answer::Answer;
 use crate::arguments::{Elect, Lock};
@@ -31,6 +31,9 @@ const GRACE_PART: u32 = 5;
 const GRACE_MAX: Duration = Duration::from_secs(10);
 /// Time that is left of the lease at SIGKILL, in which the processes are found and exit.
 const KILL_TIME: Duration = Duration::from_millis(100);
+/// Wait for a signal after the command's exit. A ctrl-C reaches both at once, and the exit can be
+/// noticed first.
+const SIGNAL_DELAY: Duration = Duration::from_millis(2);
 /// Longest sleep between two looks at the lease. Timers stop while the machine is suspended.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -86,26 +89,31 @@ async fn run(
     let failed = |error| Failure::error(format!("command {command:?}: {error}"));
     let mut child = std::process::Command::new(program);
     child.args(arguments).env("ETCD_LOCK_REV", guard.fencing_token().to_string());
-    child.env("ETCD_LOCK_KEY", String::from_utf8_lossy(guard.key()).into_owned());
-    let mut job = Job::start(&mut child).map_err(failed)?;
+    let key = String::from_utf8_lossy(guard.key());
+    let mut job = Job::start(&mut child, "ETCD_LOCK_KEY", &key).map_err(failed)?;
     let grace_left = || grace.min(guard.expires_in().saturating_sub(KILL_TIME));
     let mut lost = std::pin::pin!(until_lost(guard, grace + KILL_TIME));
+    let mut has_signal = false;
     let status = loop {
         tokio::select! {
             biased;
-            cause = &mut lost => return Err(stop(&job, grace_left(), cause).await),
+            cause = &mut lost => return Err(stop(&mut job, grace_left(), cause).await),
             status = job.wait() => break status.map_err(failed)?,
-            signal = signals.next() => if signal != Signal::INT {
-                job.signal(signal);
-            },
+            signal = signals.next() => {
+                has_signal = true;
+                if signal != Signal::INT {
+                    job.signal(signal);
+                }
+            }
         }
     };
-    if status.signal().is_some() {
-        // A shell that a signal ends leaves its children running, and the lock is released next.
+    if has_signal || timeout(SIGNAL_DELAY, signals.next()).await.is_ok() {
+        // A shell that is told to exit leaves its children running, and the lock is released next.
         job.stop(grace_left()).await;
-    } else if client.txn(Txn::new().when(guard.held())).await.is_ok_and(|it| !it.succeeded) {
+    }
+    if client.txn(Txn::new().when(guard.held())).await.is_ok_and(|it| !it.succeeded) {
         // The command has exited before the loss was noticed, and may have run beside another.
-        return Err(stop(&job, grace_left(), DELETED).await);
+        return Err(stop(&mut job, grace_left(), DELETED).await);
     }
     if status.success() {
         return Ok(());
@@ -131,7 +139,7 @@ async fn until_lost(guard: &LockGuard, notice: Duration) -> &'static str {
 }
 
 /// Stops the command of a lost lock, and returns the error of `lock`.
-async fn stop(job: &Job, grace: Duration, cause: &str) -> Failure {
+async fn stop(job: &mut Job, grace: Duration, cause: &str) -> Failure {
     let result = match job.stop(grace).await.first() {
         None => "The command was stopped, and may not have finished its work".to_owned(),
         Some(process) => format!(

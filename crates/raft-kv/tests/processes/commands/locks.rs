@@ -323,3 +323,77 @@ fn command_of_a_lock_reads_the_terminal_and_gets_its_interrupt() {
         assert_eq!(terminal.wait().code(), Some(128 + Signal::INT.as_raw()));
     });
 }
+
+#[test]
+fn silent_follower_costs_no_lock_whatever_the_command_timeout() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::under_test(), 3, &[]).await;
+        let (leader, endpoints) = (cluster.leader().await, cluster.endpoints());
+        let silent = (leader + 1) % 3;
+        let mut command = isolated(BINARY);
+        command.endpoints(&[endpoints[silent].clone(), endpoints[leader].clone()]);
+        command.words("--command-timeout=60s lock --ttl=5 a -- sh -c").arg("echo locked; cat");
+        let mut holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        until_locked(&mut holder).await;
+        cluster.members[silent].pause();
+        // A lease that nobody renews measures a time beyond the TTL.
+        let client = Client::new(endpoints[leader].as_str()).unwrap();
+        let unrenewed = client.grant_lease(6).await.unwrap().id;
+        let is_gone = async || client.lease_time_to_live(unrenewed, false).await.unwrap().ttl < 0;
+        until("the TTL has passed", is_gone).await;
+        cluster.members[silent].resume();
+        drop(holder.stdin.take());
+        assert!(wait(&mut holder).success());
+    });
+}
+
+/// Runs a script in which `$0` is `raft-kv`. Returns it with the process ids in its first line.
+async fn start_script(cluster: &Cluster, script: &str) -> (Child, Vec<Pid>) {
+    let mut command = isolated("bash");
+    command.env("RAFTKV_ENDPOINTS", &cluster.endpoints()[0]).args(["-c", script, BINARY]);
+    let mut script = command.stdout(Stdio::piped()).spawn().unwrap();
+    let line = until_locked(&mut script).await;
+    (script, line.split(' ').map(|id| Pid::from_raw(id.parse().unwrap()).unwrap()).collect())
+}
+
+/// Kills a process. Returns whether it was running.
+fn was_running(process: Pid) -> bool {
+    let program = format!("/proc/{}/exe", process.as_raw_nonzero());
+    std::fs::exists(program).unwrap_or(false) && kill_process(process, Signal::KILL).is_ok()
+}
+
+#[test]
+fn lost_lock_spares_the_orphans_of_inherited_children() {
+    // The side service forks only once the command runs, so `lock` adopts both orphans. The third
+    // process has no variables, and outlives its parent.
+    let script = r#"
+        exec 3> >(read others; echo $(sleep 100 >&- & echo $!) $others)
+        exec "$0" lock --ttl=5 a -- bash -c '
+            own=$(sleep 100 >&- & echo $!)
+            trap "" TERM; env -i sleep 100 & trap - TERM
+            echo $own $! >&3; wait'"#;
+    block_on(async {
+        let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
+        let (mut holder, processes) = start_script(&cluster, script).await;
+        let client = Client::new(cluster.endpoints()).unwrap();
+        client.delete(client.lock_owner("a").await.unwrap().unwrap().key).await.unwrap();
+        assert_eq!(wait(&mut holder).code(), Some(1));
+        assert_eq!(Vec::from_iter(processes.into_iter().map(was_running)), [true, false, false]);
+    });
+}
+
+#[test]
+fn remaining_processes_are_stopped_only_after_a_signal_to_lock_itself() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
+        let script = r#"exec "$0" lock a -- sh -c 'trap "exit 3" TERM; sleep 100 & echo $!; wait'"#;
+        let (mut holder, workers) = start_script(&cluster, script).await;
+        kill_process(Pid::from_child(&holder), Signal::TERM).unwrap();
+        assert_eq!((wait(&mut holder).code(), was_running(workers[0])), (Some(3), false));
+
+        let script = r#"exec "$0" lock a -- sh -c 'sleep 100 & echo $!; kill -PIPE $$'"#;
+        let (mut holder, daemons) = start_script(&cluster, script).await;
+        let code = Some(128 + Signal::PIPE.as_raw());
+        assert_eq!((wait(&mut holder).code(), was_running(daemons[0])), (code, true));
+    });
+}
