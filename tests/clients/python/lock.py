@@ -17,11 +17,12 @@ def lock(client: Client, name: str, ttl: int = 10) -> Iterator[int]:
 
     def renew() -> None:
         nonlocal expires
-        while not done.wait(ttl / 10):
-            sent = now()
-            with contextlib.suppress(Exception):  # The next round retries.
+        pause = ttl / 10
+        while not done.wait(pause):
+            sent, pause = now(), 0.1  # Retries while the client still avoids a failed member.
+            with contextlib.suppress(Exception):
                 is_held = lease.refresh()[0].TTL > 0 and client.get_response(key).count > 0
-                expires = sent + ttl if is_held else 0
+                expires, pause = (sent + ttl if is_held else 0), ttl / 10
 
     def guard() -> None:  # In a thread of its own, because a renewal can hang.
         while not done.wait(0.1):

@@ -71,10 +71,11 @@ fn start_lock(python: &Path, cluster: &Cluster, ttl: u32) -> Child {
     let mut blocks = between("## A lock in Python", "\n## ").split("```python\n").skip(1);
     let [lock, example] = [(); 2].map(|()| blocks.next().unwrap().split_once("```").unwrap().0);
     assert_eq!(lock, include_str!("../../../../../tests/clients/python/lock.py"));
-    let example = example
-        .replace("db1", "127.0.0.1")
-        .replace("2379", &cluster.members[0].client_port.to_string())
-        .replace("report\"", &format!("report\", ttl={ttl}"));
+    let mut example = example.replace("report\"", &format!("report\", ttl={ttl}"));
+    for (host, member) in ["db1", "db2", "db3"].iter().zip(cluster.members.iter().cycle()) {
+        let address = format!("127.0.0.1\", {}", member.client_port);
+        example = example.replace(&format!("{host}\", 2379"), &address);
+    }
     let program = format!("{lock}{example}    sys.stdin.read()\n");
     let mut command = Command::new(python);
     command.current_dir(&cluster.members[0].folder);
@@ -87,14 +88,17 @@ fn token(holder: &mut Child) -> i64 {
     line.rsplit(' ').next().unwrap().parse().unwrap()
 }
 
-/// Starts a member with the user, rights and files that `setup app` creates. Returns root's client.
-async fn member_with_application() -> (Cluster, Client) {
+/// Starts members with the user, rights and files that `setup app` creates. Returns root's client of
+/// each member.
+async fn cluster_with_application<const SIZE: usize>() -> (Cluster, [Client; SIZE]) {
     let ca = Ca::new();
-    let mut cluster = pki::secured(&ca, 1, &["--client-cert-auth"]);
+    let mut cluster = pki::secured(&ca, SIZE, &["--client-cert-auth"]);
     pki::start(&mut cluster).await;
     let member = &cluster.members[0];
     ca.sign(&pki::fields("billing", 1)).write(&member.folder.join("client"));
-    let root = ca.sign(&pki::fields("root", 2)).client(member, "root");
+    let leaf = ca.sign(&pki::fields("root", 2));
+    let roots = std::array::from_fn(|at| leaf.client(&cluster.members[at], "root"));
+    let root: &Client = &roots[0];
     for name in ["root", "billing"] {
         root.user_add(name, None).await.unwrap();
         root.role_add(name).await.unwrap();
@@ -104,7 +108,14 @@ async fn member_with_application() -> (Cluster, Client) {
     let permission = Permission { perm_type: access.into(), key, range_end };
     root.role_grant_permission("billing", permission).await.unwrap();
     root.auth_enable().await.unwrap();
-    (cluster, root)
+    (cluster, roots)
+}
+
+/// Waits until a new lease that nobody renews has expired.
+async fn outlast_lease(root: &Client, ttl: i64) {
+    let id = root.grant_lease(ttl).await.unwrap().id;
+    let is_gone = async || root.lease_time_to_live(id, false).await.is_ok_and(|it| it.ttl < 0);
+    until("the TTL has passed", is_gone).await;
 }
 
 #[test]
@@ -112,7 +123,7 @@ async fn member_with_application() -> (Cluster, Client) {
 fn python_lock_is_renewed_and_takes_turns_with_the_command() {
     let python = python();
     block_on(async {
-        let (cluster, root) = member_with_application().await;
+        let (cluster, [root]) = cluster_with_application().await;
         let queued = async || root.get(Get::prefix("/billing/report/")).await.unwrap().count;
         let mut first = start_lock(&python, &cluster, 4);
         let first_token = token(&mut first);
@@ -124,10 +135,7 @@ fn python_lock_is_renewed_and_takes_turns_with_the_command() {
         until("the command waits", async || queued().await == 2).await;
         let mut third = start_lock(&python, &cluster, 4);
         until("both wait", async || queued().await == 3).await;
-        // A lease that nobody renews measures a time beyond the TTL.
-        let unrenewed = root.grant_lease(6).await.unwrap().id;
-        let is_gone = async || root.lease_time_to_live(unrenewed, false).await.unwrap().ttl < 0;
-        until("the TTL has passed", is_gone).await;
+        outlast_lease(&root, 6).await;
         assert_eq!(queued().await, 3);
         // Each token is the revision of the previous holder's release, so none was issued before.
         drop(first.stdin.take());
@@ -145,7 +153,7 @@ fn python_lock_is_renewed_and_takes_turns_with_the_command() {
 fn python_lock_ends_its_process_when_its_key_is_deleted_or_the_member_is_silent() {
     let python = python();
     block_on(async {
-        let (cluster, root) = member_with_application().await;
+        let (cluster, [root]) = cluster_with_application().await;
         let mut holder = start_lock(&python, &cluster, 4);
         token(&mut holder);
         root.delete(root.lock_owner("/billing/report").await.unwrap().unwrap().key).await.unwrap();
@@ -154,5 +162,29 @@ fn python_lock_ends_its_process_when_its_key_is_deleted_or_the_member_is_silent(
         token(&mut holder);
         cluster.members[0].pause();
         assert_eq!(wait(&mut holder).code(), Some(1));
+    });
+}
+
+/// The client begins at a random member, so each one fails in turn.
+#[test]
+#[ignore = "needs Python and a package registry"]
+fn python_lock_outlasts_restarts_and_silent_members() {
+    let python = python();
+    block_on(async {
+        let (mut cluster, roots) = cluster_with_application::<3>().await;
+        let mut holder = start_lock(&python, &cluster, 10);
+        token(&mut holder);
+        for at in 0..3 {
+            let serves = async |at: usize| roots[at].get(Get::key("any")).await.is_ok();
+            let other = (at + 1) % 3;
+            cluster.members[at].pause();
+            until("the others serve", async || serves(other).await).await;
+            outlast_lease(&roots[other], 11).await;
+            cluster.members[at].kill();
+            cluster.members[at].start();
+            until("the restarted member serves", async || serves(at).await).await;
+        }
+        drop(holder.stdin.take());
+        assert!(wait(&mut holder).success());
     });
 }
