@@ -4,6 +4,7 @@ mod endpoints;
 mod output;
 mod own_certificate;
 mod revocations;
+mod short_certificates;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -26,7 +27,9 @@ pub fn status(global: &Global) -> ExitCode {
         let survey = survey?;
         let mut findings = Findings::of(&survey);
         endpoints::check(&dead, &survey, &mut findings);
-        revocations::check(&survey, &mut findings);
+        if revocations::check(&survey, &mut findings) {
+            short_certificates::note(&survey, &mut findings);
+        }
         own_certificate::check(&global.security, &survey, &mut findings);
         session.print(if is_json {
             output::as_json(&survey, &findings)

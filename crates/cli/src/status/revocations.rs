@@ -9,10 +9,10 @@ use findings::{Findings, Kind, Member, Survey};
 use crate::environment::{Environment, REVOKED_FILE};
 
 /// Adds a problem for each member of that folder which lacks a revocation, and for each replaced one
-/// that is not revoked.
-pub(super) fn check(survey: &Survey, findings: &mut Findings) {
-    let Some(path) = Environment::read().get(REVOKED_FILE).map(PathBuf::from) else { return };
-    let Ok(file) = std::fs::read_to_string(&path) else { return };
+/// that is not revoked. Returns whether the command runs with such a folder of this cluster.
+pub(super) fn check(survey: &Survey, findings: &mut Findings) -> bool {
+    let Some(path) = Environment::read().get(REVOKED_FILE).map(PathBuf::from) else { return false };
+    let Ok(file) = std::fs::read_to_string(&path) else { return false };
     let mut lines = file.trim_start_matches('\u{feff}').lines();
     let (wanted, urls) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
     // The shell may have read the folder of another cluster.
@@ -30,7 +30,8 @@ pub(super) fn check(survey: &Survey, findings: &mut Findings) {
             findings.add(Kind::SettingDiffers, Some(member), cause, remedy);
         }
     }
-    if survey.members.iter().any(|it| is_listed(&it)) {
+    let is_of_cluster = survey.members.iter().any(|it| is_listed(&it));
+    if is_of_cluster {
         for owner in lines.next().unwrap_or_default().split_terminator(',') {
             let name = owner.strip_prefix("member-").unwrap_or(owner);
             let cause =
@@ -38,6 +39,7 @@ pub(super) fn check(survey: &Survey, findings: &mut Findings) {
             findings.add(Kind::UnrevokedMember, None, &cause, &revoking(owner, &path));
         }
     }
+    is_of_cluster
 }
 
 /// Returns the remedy for an owner of certificates that the file at `path` names.

@@ -131,6 +131,12 @@ pub struct MemberPart {
     /// The member has `--root-password`, but authentication is off.
     #[prost(bool, tag = "16")]
     pub ignores_root_password: bool,
+    /// The certificates of connected clients that end first, due or not. For
+    /// administrators.
+    #[prost(message, repeated, tag = "17")]
+    pub earliest_clients: ::prost::alloc::vec::Vec<
+        crate::monitor::Certificate,
+    >,
 }
 /// The two limits that the overview's `quota_bytes` combines.
 #[non_exhaustive]

@@ -174,8 +174,10 @@ impl ClusterDirectory {
     pub fn ca(&self) -> Result<String, String> {
         let certificate = files::read(&self.dir.join("ca.crt"))?;
         if let Some(key) = files::read_if_present(&self.dir.join("ca.key"))? {
-            Authority::load(&Pair { certificate: certificate.clone(), key })
-                .map_err(|why| format!("{why}; put a valid CA into {}", self.dir.display()))?;
+            Authority::load(&Pair { certificate: certificate.clone(), key }).map_err(|why| {
+                let guide = "see \"Replacing the CA\" in docs/certificates.md";
+                format!("{why}; put a valid CA into {}: {guide}", self.dir.display())
+            })?;
         }
         Ok(certificate)
     }

@@ -177,6 +177,7 @@ fn faults(state: &ReadState, since: Index) -> Vec<pb::Fault> {
 /// Removes the texts that may name the archive, the source, a key or another user.
 fn redact(part: &mut pb::MemberPart) {
     part.expiring_clients.clear();
+    part.earliest_clients.clear();
     if let Some(backup) = part.overview.as_mut().and_then(|it| it.backup.as_mut()) {
         (backup.url, backup.error) = Default::default();
     }

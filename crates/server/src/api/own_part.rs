@@ -62,9 +62,10 @@ impl Shared {
         let certificates = self.setup.keys.certificates().into_iter();
         part.expiring =
             certificates.filter(|it| needs_renewal(it.0, &it.1)).map(certificate).collect();
-        let of_clients =
-            self.setup.keys.of_clients().into_iter().filter(|it| needs_renewal("", it));
-        part.expiring_clients = of_clients.map(|it| certificate(("", it))).collect();
+        let of_clients = self.setup.keys.of_clients();
+        let due = of_clients.iter().filter(|it| needs_renewal("", it));
+        part.expiring_clients = due.map(|it| certificate(("", it.clone()))).collect();
+        part.earliest_clients = of_clients.into_iter().map(|it| certificate(("", it))).collect();
         // The clients of etcd get new certificates during their move.
         if self.follower.link().responding().is_some_and(|it| it.kind != follow::Kind::Etcd) {
             let refusal = self.setup.keys.refusal_of_source_clients();

@@ -301,7 +301,7 @@ fn edited_files_that_would_lose_a_key_or_tls_are_refused() {
     fs::write(site.path("m1/etc/raft-kv/raft-kv.env"), "ETCD_BACKUP_URL=file:///mnt/b").unwrap();
     site.install("m1", "--force --restore", false, "sets ETCD_BACKUP_URL");
     fs::write(site.path("raft-kv-cluster/ca.crt"), "").unwrap();
-    site.setup("renew", false, "put a valid CA");
+    site.setup("renew", false, "Replacing the CA");
 }
 
 #[test]

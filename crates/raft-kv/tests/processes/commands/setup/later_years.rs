@@ -52,7 +52,7 @@ impl Site {
         line.split('\'').nth(1).unwrap().to_owned()
     }
 
-    fn spawn(&self, folder: &str, words: &str) -> Process {
+    pub(super) fn spawn(&self, folder: &str, words: &str) -> Process {
         let script = format!(r#"source {folder}/client.env; exec "$0" {words}"#);
         let mut command = isolated("bash");
         command.args(["-c", &script, BINARY]).current_dir(self.0.path());

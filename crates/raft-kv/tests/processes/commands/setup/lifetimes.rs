@@ -8,7 +8,9 @@ use time::{Duration, OffsetDateTime};
 
 use super::later_years::{ADMIN, SHOP};
 use super::{Site, member};
+use crate::support::block_on;
 use crate::support::command::{Run as _, raft_kv};
+use crate::support::store::until;
 
 impl Site {
     /// Returns the Unix time at which the first certificate in a file ends.
@@ -56,6 +58,35 @@ fn all_certificates_end_with_the_ca() {
     }
     fs::remove_file(site.path("raft-kv-cluster/ca.key")).unwrap();
     site.setup("renew", true, "is up to date");
+}
+
+#[test]
+fn status_names_members_and_clients_whose_certificates_end_before_the_ca() {
+    let (site, _m1) = Site::with_shop();
+    let status = || String::from_utf8(site.client(ADMIN, "status").stdout).unwrap();
+    assert!(!status().contains("before its CA"), "{}", status());
+
+    let mut issue = raft_kv("cert --days=730 --client=shop --member=m1=127.0.0.1 --dir");
+    fs::create_dir(site.path("short")).unwrap();
+    for file in ["ca.crt", "ca.key"] {
+        site.copy(&format!("raft-kv-cluster/{file}"), "short");
+    }
+    issue.arg(site.path("short")).succeeds();
+    for end in ["crt", "key"] {
+        site.copy(&format!("short/client-shop.{end}"), &format!("{SHOP}/client.{end}"));
+        site.copy(
+            &format!("short/member-m1.{end}"),
+            &format!("m1/etc/raft-kv/member/member.{end}"),
+        );
+    }
+    let watcher = site.spawn(SHOP, "watch /shop/key");
+    site.until_prints(ADMIN, "status", true, "certificate of the member m1 ends at");
+    site.until_prints(ADMIN, "status", true, "shop\" ends at");
+
+    drop(watcher);
+    site.install("m1", "--force", true, "keeps its data");
+    let are_gone = async || !status().contains("before its CA");
+    block_on(async { _ = until("the notes are gone", are_gone).await });
 }
 
 #[test]
