@@ -275,9 +275,11 @@ impl Findings {
             .iter()
             .filter(|it| it.silent_milliseconds > FOLLOW_LAG_MILLISECONDS_MAX)
         {
-            let cause =
-                format!("the standby {:x} has not followed for over a minute", standby.cluster_id);
             let urls = Some(standby.client_urls.join(",")).filter(|it| !it.is_empty());
+            // After a restore, the id may be a placeholder.
+            let name =
+                urls.as_ref().map_or(format!("{:x}", standby.cluster_id), |it| format!("at {it}"));
+            let cause = format!("the standby {name} has not followed for over a minute");
             let remedy = format!(
                 "Run `raft-kv follow status` there. If it is gone for good, run `raft-kv follow stop {}` here",
                 urls.as_deref().unwrap_or("URLS")
