@@ -82,7 +82,7 @@ pub use checkpoint::chunk::{Chunk, ChunkId};
 pub use checkpoint::digests::{Divergence, StateDigest, Verdict};
 pub use checkpoint::files::{
     CheckpointFiles, CorruptValues, FileCheck, corrupt_values, inspect_checkpoints,
-    is_checkpoint_file, memory_of_newest, served_revision,
+    is_checkpoint_file, memory_of_newest, origin_of_newest, served_revision,
 };
 pub use checkpoint::work::{
     CheckpointEvent, CheckpointWork, Misfit, Pace, Progress, RestoredState, Written,

@@ -52,6 +52,18 @@ pub struct HealthReport {
     /// restored from the same data with the same flags have the same one.
     #[prost(fixed64, tag = "8")]
     pub history_number: u64,
+    /// The Raft term, which a restore sets to the Unix time in milliseconds. Release
+    /// 0.4.0 sends neither this field nor the next two.
+    #[prost(uint64, tag = "9")]
+    pub term: u64,
+    /// The identity of the history from which the data was last taken, as by a
+    /// restore; 0 if it had none, as in a snapshot of etcd.
+    #[prost(fixed64, tag = "10")]
+    pub origin_history: u64,
+    /// The revision at which it was taken. Without an identity, it is the revision
+    /// to which a restore has raised it, or 0.
+    #[prost(int64, tag = "11")]
+    pub origin_revision: i64,
 }
 #[non_exhaustive]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

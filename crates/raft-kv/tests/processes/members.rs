@@ -11,4 +11,5 @@ mod members_file;
 mod moving;
 mod names;
 mod registry;
+mod sole_restores;
 mod unix_peers;

@@ -112,6 +112,9 @@ pub(super) fn report(state: &ReadState, since: Index, follows: bool) -> HealthRe
     report.tolerated_failures = tolerated_failures(&health);
     (report.identity, report.history_number) =
         (state.cluster.ancestry.founding(), state.logs.history);
+    report.term = state.status.term.0;
+    (report.origin_history, report.origin_revision) =
+        state.cluster.ancestry.origin(state.stored().bump_revision());
     report.summary = summary(state, &health);
     for (id, verdict) in health.members {
         let mut member = MemberHealth::default();

@@ -41,9 +41,10 @@ pub fn record_other_cluster(dir: &DataDir, cause: &str) -> String {
     let log = FileDisk::open_read_only(&dir.files).ok().and_then(|it| wal::incarnation(&it).ok());
     let marker = marker(&dir.files, Exclusion::Diverged, log.map_or(0, |it| it.id));
     let message = format!(
-        "{cause}, so this member would accept writes beside it. To join that cluster, move {} away \
-         and start again. To keep this member's data instead, stop that cluster's members for good, \
-         delete {}, and start again",
+        "{cause}, so this member would accept writes beside it. Either side may hold the only copy \
+         of acknowledged writes, so compare them first. To join that cluster, move {} away and \
+         start again. To keep this member's data instead, stop that cluster's members, move their \
+         data away, delete {}, and start again",
         dir.files.display(),
         marker.display()
     );

@@ -5,7 +5,8 @@
 //! two at least one sees the other. A member serves only if it has found every other port closed
 //! while it held its own. The others join it.
 //!
-//! An old member that was down during a restore refuses to start beside the restored cluster.
+//! An old member that was down during a restore refuses to start beside the restored cluster. One that
+//! has run since then starts, because it may have acknowledged writes that are newer than the restore.
 
 use crate::base::cluster::{Cluster, Join, peer_urls};
 use crate::base::limits::{JOIN_WARNING_INTERVAL, PEER_HANDSHAKE_TIMEOUT};
@@ -21,27 +22,31 @@ use crate::net::connections::accept::LimitedListener;
 use crate::net::connections::listeners::Port;
 use crate::net::connections::socket::Socket;
 use crate::net::dialer::{Dialer, open, within};
-use crate::node::peers::{calls, founding};
+use crate::node::peers::calls;
 use futures_util::StreamExt as _;
+use futures_util::future::select_all;
 use futures_util::stream::FuturesUnordered;
-use proto::etcdserverpb::ResponseHeader;
-use proto::monitor::OverviewResponse;
+use proto::members::{HealthReport, MemberHealth};
 use raft::Incarnation;
-use std::io;
+use replica::Marks;
+use std::cell::LazyCell;
 use std::net::{SocketAddr, UdpSocket};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
+use std::{fs, io};
 use tasks::join_few;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 use tracing::warn;
-use wal::{FileDisk, Recovered};
+use wal::FileDisk;
 
 /// Maximum difference between the first terms of members that count as one restore. The term of a
 /// restored member is the Unix time in milliseconds, and machines differ in the time that they take.
 const SAME_RESTORE_TERMS: u64 = 10 * 60 * 1000;
-/// A term that only a cluster reaches whose first term was that time.
-const RESTORED_TERM_MIN: u64 = 1 << 40;
 /// The shortest time for which a member holds its ports while another one is bound but silent.
 const HOLD_MIN: Duration = Duration::from_millis(500);
+
+/// A URL, and one of its addresses; none for a Unix socket.
+type Place<'a> = (&'a Url, Vec<SocketAddr>);
 
 /// The result of one look at the other members.
 enum Look {
@@ -51,6 +56,8 @@ enum Look {
     Running(Url),
     /// The port of this URL was bound, but not served.
     Silent(Url),
+    /// A silent port has turned out to be this member's.
+    Itself,
 }
 
 impl Execution<'_> {
@@ -67,19 +74,15 @@ impl Execution<'_> {
 
     /// Returns the term of a sole restored member that has never written an entry.
     fn term_before_first_start(&self, cluster: &Cluster) -> Option<u64> {
-        let incarnation =
-            wal::incarnation(&FileDisk::open_read_only(&self.dir.files).ok()?).ok()?;
+        let disk = FileDisk::open_read_only(&self.dir.files).ok()?;
+        let incarnation = wal::incarnation(&disk).ok()?;
         // These facts spare almost every start the reading of its log.
         let may_be_new = cluster.known.all.len() == 1
             && cluster.known.refoundings() == 1
             && incarnation.start == Incarnation::of_unnamed_log(incarnation.id).start;
-        let log = may_be_new.then(|| self.read_log())??;
+        let examine = || wal::examine(&disk, &wal::Options::default()).ok()?.recovered;
+        let log = may_be_new.then(examine)??;
         (log.base.index == 1 && log.entry_ids.is_empty()).then_some(log.hard_state.term)
-    }
-
-    fn read_log(&self) -> Option<Recovered> {
-        let disk = FileDisk::open_read_only(&self.dir.files).ok()?;
-        wal::examine(&disk, &wal::Options::default()).ok()?.recovered
     }
 
     fn serve_alone_or_join(
@@ -88,26 +91,22 @@ impl Execution<'_> {
         term: u64,
         join: &Join,
     ) -> Result<(Cluster, Sockets), StartError> {
+        let mut own = Vec::new();
         let url = loop {
             // A random time, so that one of two members releases its ports first.
             let hold = HOLD_MIN + Duration::from_millis(random_u64()? % 1000);
-            match self.wait(self.look(self.bind(&cluster)?, &join.urls, hold))? {
+            match self.wait(self.look(self.bind(&cluster)?, &join.urls, &mut own, hold))? {
                 Look::Alone(sockets) => return Ok((cluster, sockets)),
                 Look::Running(url) => break url,
+                Look::Itself => {}
                 Look::Silent(url) => warn_rate_limited(format!(
                     "this restored member waits for the process at {url}, which may be restored too. \
                      If that is no member, stop it, or remove its URL from --join"
                 )),
             }
         };
-        let other = self.wait(overview(&self.addresses.dialer, &url, 2 * JOIN_WARNING_INTERVAL))?;
-        let is_same_restore = other.is_some_and(|(header, other)| {
-            header.raft_term.abs_diff(term) <= SAME_RESTORE_TERMS
-                && other.members.iter().all(|it| it.name != self.config.name)
-        });
-        if !is_same_restore {
-            return Err(self.exclude(&format!("another cluster runs at {url}")));
-        }
+        let other = self.wait(report(&self.addresses.dialer, &url, 2 * JOIN_WARNING_INTERVAL))?;
+        self.check_same_restore(term, &url, other)?;
         warn!(%url, "another member was restored at the same time; joining it instead of serving alone");
         // Before the join, so that a later start cannot serve this data whatever it finds.
         let set_aside = exclusion::set_aside(&self.lock()?, random_u64()?);
@@ -115,13 +114,46 @@ impl Execution<'_> {
         self.run(Action::Join(Joining { join: join.clone(), owner: None, unresolved: None }))
     }
 
-    /// Looks at the other members. Releases the `sockets` if one is still silent after `hold`.
-    async fn look(&self, sockets: Sockets, urls: &[Url], hold: Duration) -> Look {
+    /// Fails unless the `other` member was restored from the same data as this one, and at about its `term`.
+    fn check_same_restore(
+        &self,
+        term: u64,
+        url: &Url,
+        other: Option<HealthReport>,
+    ) -> Result<(), StartError> {
+        let other = other.filter(|other| {
+            other.term.abs_diff(term) <= SAME_RESTORE_TERMS
+                && other.members.iter().all(|it| it.name != self.config.name)
+        });
+        let disk = FileDisk::open_read_only(&self.dir.files).ok();
+        let own = disk.and_then(|it| replica::origin_of_newest(&it));
+        match own.zip(other.map(|it| (it.origin_history, it.origin_revision))) {
+            Some((own, other)) if own == other => Ok(()),
+            Some(((_, own), (_, other))) => Err(self.exclude(&format!(
+                "another cluster runs at {url}, and was restored from other data (revision {other} \
+                 there, and {own} here)"
+            ))),
+            None => Err(self.exclude(&format!("another cluster runs at {url}"))),
+        }
+    }
+
+    /// Looks at the other members. Releases the `sockets` if one is still silent after `hold`, and adds
+    /// the places that lead to them to `own`.
+    async fn look<'a>(
+        &self,
+        sockets: Sockets,
+        urls: &'a [Url],
+        own: &mut Vec<Place<'a>>,
+        hold: Duration,
+    ) -> Look {
         let dialer = &self.addresses.dialer;
-        let connected = join_few(urls.iter().map(|url| self.connect(url))).await;
-        let connected = Vec::from_iter(connected.into_iter().flatten());
-        let Some(&(first, _)) = connected.first() else { return Look::Alone(sockets) };
-        let greet = async |(url, socket)| calls::greet(dialer, url, socket).await.map(|_| url);
+        let places = join_few(urls.iter().map(|url| self.places(url))).await.into_iter().flatten();
+        let places = Vec::from_iter(places.filter(|it| !own.contains(it)));
+        let connected = connect(&places).await;
+        let Some(&(&(first, _), _)) = connected.first() else { return Look::Alone(sockets) };
+        let greet = async |(&(url, _), socket): (&Place<'a>, Socket)| {
+            calls::greet(dialer, url, socket).await.map(|_| url)
+        };
         let mut greetings = FuturesUnordered::from_iter(connected.into_iter().map(greet));
         // A connection that fails was closed by its port's owner, or leads to no member.
         let mut running = std::pin::pin!(async {
@@ -135,21 +167,24 @@ impl Execution<'_> {
         if let Ok(running) = timeout(hold, &mut running).await {
             return running.unwrap_or(Look::Alone(sockets));
         }
+        let found = find_own(&sockets, &places).await;
         drop(sockets);
+        if !found.is_empty() {
+            own.extend(found);
+            return Look::Itself;
+        }
         let running = timeout(JOIN_WARNING_INTERVAL, running).await.ok().flatten();
         running.unwrap_or_else(|| Look::Silent(first.clone()))
     }
 
-    /// Connects to each address of a URL that is not this member's.
-    async fn connect<'a>(&self, url: &'a Url) -> Vec<(&'a Url, Socket)> {
+    /// Returns the places of a URL, without those that the flags show to be this member's.
+    async fn places<'a>(&self, url: &'a Url) -> Vec<Place<'a>> {
         if self.config.bootstrap.advertised.contains(url) {
             return Vec::new();
         }
         let found = self.addresses.dialer.look_up(url).await.unwrap_or_default();
         let others = found.into_iter().filter(|it| !self.listens_at(*it)).map(|it| vec![it]);
-        let places = others.chain(url.socket_path().map(|_| Vec::new()));
-        let sockets = join_few(places.map(|addresses| open(url, addresses))).await;
-        sockets.into_iter().flatten().map(|socket| (url, socket)).collect()
+        others.chain(url.socket_path().map(|_| Vec::new())).map(|it| (url, it)).collect()
     }
 
     fn listens_at(&self, address: SocketAddr) -> bool {
@@ -161,38 +196,47 @@ impl Execution<'_> {
         })
     }
 
-    /// Fails if the cluster has no leader, and one of its members has since been restored as another
-    /// cluster. A majority of old members would otherwise accept writes beside that.
+    /// Fails if the cluster has no leader, and one of its members was restored after this one's last
+    /// write. A majority of old members would otherwise accept writes beside that, or expel it.
     fn check_not_replaced(&self, cluster: &Cluster, urls: &[Url]) -> Result<(), StartError> {
+        let Some(written) = self.last_write_milliseconds() else { return Ok(()) };
+        // A member of this history has so high a term only if the clocks differ, so the log is rarely read.
+        let marks =
+            LazyCell::new(|| Marks::of(&FileDisk::open_read_only(&self.dir.files).ok()?).ok());
+        let is_successor = |other: &HealthReport| {
+            other.term > written
+                && marks.as_ref().is_some_and(|it| it.has_other_name(other.history_number))
+        };
         let others = cluster.known.present().filter(|it| it.id != cluster.own.into());
         let places = others.flat_map(|it| peer_urls(it).into_iter().map(move |url| (it, url)));
         let look = async |(member, url): (&replica::Member, Url)| {
-            let (header, seen) =
-                overview(&self.addresses.dialer, &url, PEER_HANDSHAKE_TIMEOUT).await?;
-            let is_it =
-                |it: &proto::monitor::Peer| it.id == header.member_id && it.name == member.name;
-            seen.members.iter().any(is_it).then_some((url, header, seen.leader))
+            let seen = report(&self.addresses.dialer, &url, PEER_HANDSHAKE_TIMEOUT).await?;
+            let is_it = |it: &MemberHealth| it.id == seen.member_id && it.name == member.name;
+            seen.members.iter().any(is_it).then_some((url, seen))
         };
         let successor = self.wait(async {
             let places = places.filter(|(_, url)| urls.contains(url));
             let (mut looks, mut successor) = (FuturesUnordered::from_iter(places.map(look)), None);
             while let Some(found) = looks.next().await {
                 match found {
-                    Some((url, header, _)) if header.cluster_id != cluster.id.0 => {
-                        successor = successor.max(Some((header.raft_term, url.to_string())));
-                    }
-                    Some((_, _, 1..)) => return None,
+                    Some((url, other)) if is_successor(&other) => successor = Some(url),
+                    Some((_, other)) if other.leader != 0 => return None,
                     _ => {}
                 }
             }
-            successor.filter(|(term, _)| *term >= RESTORED_TERM_MIN)
+            successor
         })?;
-        match successor {
-            Some((term, url)) if self.read_log().is_some_and(|it| it.hard_state.term < term) => {
-                Err(self.exclude(&format!("the member at {url} was restored as another cluster")))
-            }
-            _ => Ok(()),
-        }
+        successor.map_or(Ok(()), |url| {
+            Err(self.exclude(&format!("the member at {url} was restored as another cluster")))
+        })
+    }
+
+    /// Returns the Unix time at which the log was last written.
+    fn last_write_milliseconds(&self) -> Option<u64> {
+        let files = fs::read_dir(&self.dir.files).ok()?.flatten();
+        let log = files.filter(|it| it.file_name().to_str().is_some_and(wal::is_log_file));
+        let last = log.filter_map(|it| it.metadata().ok()?.modified().ok()).max()?;
+        last.duration_since(UNIX_EPOCH).ok()?.as_millis().try_into().ok()
     }
 
     /// Refuses this start and later ones, at which the other cluster may be down.
@@ -201,27 +245,69 @@ impl Execution<'_> {
     }
 }
 
-/// Closes the connections to the peer ports of a member that waits for a cluster to join, so that a
+/// Closes the connections to the ports of a member that waits for a cluster to join, so that a
 /// restored member does not wait for it in turn. Returns only if it cannot listen.
 pub(super) async fn turn_away(sockets: &Sockets) -> io::Error {
-    // A join that succeeds sooner keeps the connection that the leader opens.
+    // A join that succeeds sooner keeps the connections that the leader and clients open.
     tokio::time::sleep(PEER_HANDSHAKE_TIMEOUT).await;
-    let limited = |port: &Port| {
-        LimitedListener::new(port.try_clone()?, ConnectionKind::Peers, &sockets.files)
-    };
-    match sockets.listeners.peers.iter().map(limited).collect::<io::Result<Vec<_>>>() {
-        Ok(peers) => loop {
-            founding::listen(&peers, &Cluster::default()).await;
+    match listeners(sockets) {
+        Ok(listeners) => loop {
+            drop(accept(&listeners).await);
         },
         Err(error) => error,
     }
 }
 
-async fn overview(
-    dialer: &Dialer,
-    url: &Url,
-    limit: Duration,
-) -> Option<(ResponseHeader, OverviewResponse)> {
-    let overview = within(limit, calls::overview_at(dialer, url)).await.ok()?;
-    Some((overview.header?, overview))
+/// Returns the places that lead to these `sockets`, as through a TCP proxy or a port mapping. Each
+/// place is sent a random number, which then arrives here.
+///
+/// This closes the connections of other members, so the caller must look again before it serves.
+async fn find_own<'a>(sockets: &Sockets, places: &[Place<'a>]) -> Vec<Place<'a>> {
+    let Ok(listeners) = listeners(sockets) else { return Vec::new() };
+    let (mut sent, mut own, mut reads) = (Vec::new(), Vec::new(), FuturesUnordered::new());
+    for (place, mut socket) in connect(places).await {
+        if let Ok(number) = random_u64()
+            && socket.write_u64(number).await.is_ok()
+        {
+            sent.push((number, place, socket));
+        }
+    }
+    let read = async |mut socket: Socket| socket.read_u64().await;
+    let receive = async {
+        loop {
+            tokio::select! {
+                socket = accept(&listeners) => reads.push(read(socket)),
+                Some(read) = reads.next() => {
+                    let found = sent.iter().find(|it| read.as_ref().ok() == Some(&it.0));
+                    own.extend(found.map(|it| it.1.clone()));
+                }
+            }
+        }
+    };
+    let _: Result<(), _> = timeout(HOLD_MIN, receive).await;
+    own
+}
+
+/// Returns the places whose ports are open, each with a connection.
+async fn connect<'p, 'a>(places: &'p [Place<'a>]) -> Vec<(&'p Place<'a>, Socket)> {
+    let sockets =
+        join_few(places.iter().map(|(url, addresses)| open(url, addresses.clone()))).await;
+    places.iter().zip(sockets).filter_map(|(place, socket)| Some((place, socket.ok()?))).collect()
+}
+
+/// Returns listeners for the ports that `--join` may name.
+fn listeners(sockets: &Sockets) -> io::Result<Vec<LimitedListener>> {
+    let limited = |port: &Port| {
+        LimitedListener::new(port.try_clone()?, ConnectionKind::Peers, &sockets.files)
+    };
+    sockets.listeners.peers.iter().chain(&sockets.listeners.clients).map(limited).collect()
+}
+
+async fn accept(listeners: &[LimitedListener]) -> Socket {
+    let ((incoming, ..), ..) = select_all(listeners.iter().map(|it| Box::pin(it.next()))).await;
+    incoming.socket
+}
+
+async fn report(dialer: &Dialer, url: &Url, limit: Duration) -> Option<HealthReport> {
+    within(limit, calls::health_at(dialer, url)).await.ok()
 }

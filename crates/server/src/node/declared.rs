@@ -4,7 +4,7 @@ use crate::base::cluster::peer_urls;
 use crate::base::logging::warnings::warn_rate_limited;
 use crate::base::urls::Url;
 use crate::net::dialer::within;
-use crate::node::peers::calls::{overview_at, progress_at};
+use crate::node::peers::calls::{health_at, progress_at};
 use crate::node::shared::Shared;
 use crate::node::threads::inbox::NodeInbox;
 use crate::settings::Config;
@@ -84,7 +84,8 @@ async fn leads_elsewhere(service: &Shared, url: &Url) -> bool {
     if !members().present().any(|it| is_unreachable(it.id) && peer_urls(it).contains(url)) {
         return false;
     }
-    // A restored member may have the id of the one that it replaces.
-    let header = within(JOIN_PAUSE, overview_at(dialer, url)).await.ok().and_then(|it| it.header);
-    header.is_some_and(|it| it.cluster_id != service.setup.cluster.id.0)
+    // A restored member may have the ids of the member and the cluster that it replaces.
+    let other = within(JOIN_PAUSE, health_at(dialer, url)).await.map_or(0, |it| it.history_number);
+    let own = service.published.load().logs.history;
+    own != 0 && other != 0 && own != other
 }

@@ -168,7 +168,7 @@ pub static FLAGS: &[Flag] = &[
         "join",
         "",
         "join a running cluster through these members, `host:port,...`, if the data directory is \
-         empty",
+         empty; with data, look there for a cluster that a restore has made",
     ).list().own(),
     served("replace", "", "with --join: name or ID of a failed member to replace").own(),
     served(

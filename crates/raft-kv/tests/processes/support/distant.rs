@@ -31,7 +31,8 @@ pub async fn start_with(size: usize, delay: Duration, flags: &[&str]) -> Cluster
     cluster
 }
 
-async fn serve(proxy: TcpListener, port: u16, delay: Duration) {
+/// Forwards the connections of `proxy` to a port on loopback.
+pub async fn serve(proxy: TcpListener, port: u16, delay: Duration) {
     while let Ok((peer, _)) = proxy.accept().await {
         let Ok(member) = TcpStream::connect(("127.0.0.1", port)).await else { continue };
         if peer.set_nodelay(true).and(member.set_nodelay(true)).is_ok() {

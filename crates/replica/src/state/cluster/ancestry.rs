@@ -54,6 +54,12 @@ impl Ancestry {
         !self.0.ancestors.is_empty()
     }
 
+    /// Returns the previous history, and the last revision that this one has from it. Data without one
+    /// is known only by the `bump_revision` of its store.
+    pub fn origin(&self, bump_revision: i64) -> (u64, i64) {
+        self.0.ancestors.last().map_or((0, bump_revision), |it| (it.id, it.last_revision))
+    }
+
     /// Returns whether this is the history with this identity, or has its revisions up to this one.
     pub fn includes(&self, id: u64, revision: i64) -> bool {
         let has_it = |it: &Ancestor| it.id == id && it.last_revision >= revision;

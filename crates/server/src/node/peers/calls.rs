@@ -11,7 +11,6 @@ use hyper_util::rt::TokioIo;
 use proto::members::cluster_health_client::ClusterHealthClient;
 use proto::members::members_client::MembersClient;
 use proto::members::{HealthReport, HealthRequest, ProgressRequest, ProgressResponse};
-use proto::monitor::OverviewResponse;
 use proto::status::cluster_status_client::ClusterStatusClient;
 use proto::status::{MemberPart, PartRequest};
 use replica::Member;
@@ -94,25 +93,14 @@ pub async fn progress_at(dialer: &Dialer, url: &Url) -> Option<ProgressResponse>
     within(timeout, connect(dialer, url, timeout)).await.ok().map(|(_, progress)| progress)
 }
 
-/// Requests the report of the member at a URL, without a timeout.
-pub(super) async fn health_at(dialer: &Dialer, url: &Url) -> Result<HealthReport, String> {
+/// Requests the report of the member at a URL, without a timeout. A peer port needs no login.
+///
+/// # Errors
+/// Why it has supplied none.
+pub async fn health_at(dialer: &Dialer, url: &Url) -> Result<HealthReport, String> {
     let mut client = ClusterHealthClient::new(channel(dialer.dial(url).await?).await?);
     let report = client.report(HealthRequest::default()).await;
     Ok(report.map_err(|status| status.message().to_owned())?.into_inner())
-}
-
-/// Requests the overview of the member at a URL, of whichever cluster, without a timeout.
-///
-/// # Errors
-/// Why it has supplied none. With authentication, that needs a peer certificate.
-pub async fn overview_at(dialer: &Dialer, url: &Url) -> Result<OverviewResponse, String> {
-    let mut client = ClusterStatusClient::new(channel(dialer.dial(url).await?).await?);
-    let part = client.part(PartRequest::default()).await;
-    Ok(part
-        .map_err(|status| status.message().to_owned())?
-        .into_inner()
-        .overview
-        .unwrap_or_default())
 }
 
 /// Requests a member's part of the status at all of its URLs; `None` from an older release.

@@ -99,7 +99,7 @@ fn is_known_to(cluster: &Cluster, hello: &Hello) -> bool {
 }
 
 /// Waits until a witness dials. Other connections are closed, so founders never wait for each other.
-pub async fn listen(listeners: &[LimitedListener], cluster: &Cluster) -> Witness {
+async fn listen(listeners: &[LimitedListener], cluster: &Cluster) -> Witness {
     let mut hellos = JoinSet::new();
     loop {
         let next = select_all(listeners.iter().map(|listener| Box::pin(listener.next())));

@@ -46,6 +46,10 @@ impl Site {
         until(text, async || self.read(&format!("{name}.log")).contains(text)).await;
     }
 
+    fn assert_refuses(&self, name: &str, text: &str) {
+        assert_prints(&self.server(name, "error").run(), false, &[text, "EXCLUDED."]);
+    }
+
     /// Checks that the members have the snapshot's key, and form one cluster.
     fn assert_one_cluster(&self, names: &[&str]) {
         names.iter().for_each(|name| self.wait_for(name));
@@ -92,42 +96,53 @@ async fn restored_member_waits_for_a_silent_one_but_not_for_one_that_wants_to_jo
 }
 
 #[test]
-fn restored_and_old_members_do_not_start_beside_each_other() {
+fn restored_member_does_not_start_beside_old_ones() {
     let (site, old) = Site::with_snapshot();
     drop(old);
     site.restore("m1");
-    let refuses = |name: &str, text: &str| {
-        assert_prints(&site.server(name, "error").run(), false, &[text, "EXCLUDED."]);
-    };
     let returned = [site.start("m2"), site.start("m3")];
     site.wait_for("m2");
     site.wait_for("m3");
-    refuses("m1", "another cluster runs at");
+    site.assert_refuses("m1", "another cluster runs at");
     drop(returned);
-    refuses("m1", "excluded at an earlier start");
+    site.assert_refuses("m1", "excluded at an earlier start");
 
     let files = site.path("m1/var/lib/raft-kv/member").read_dir().unwrap().map(Result::unwrap);
     let mut markers = files.filter(|it| it.file_name().to_string_lossy().starts_with("EXCLUDED."));
     fs::remove_file(markers.next().unwrap().path()).unwrap();
     let _restored = site.start("m1");
     site.wait_for("m1");
-    refuses("m2", "was restored as another cluster");
+}
+
+#[test]
+fn old_members_do_not_start_beside_a_restored_one() {
+    let (site, old) = Site::with_snapshot();
+    drop(old);
+    site.restore("m1");
+    let _restored = site.start("m1");
+    site.wait_for("m1");
+    site.assert_refuses("m2", "was restored as another cluster");
     site.move_data_away("m2");
     let _joined = site.start("m2");
     site.assert_one_cluster(&["m1", "m2"]);
 }
 
 #[tokio::test]
-async fn old_members_that_missed_the_restore_at_their_start_report_it() {
+async fn old_members_that_have_run_since_a_restore_report_it_and_still_restart() {
     let (site, old) = Site::with_snapshot();
     drop(old);
     site.restore("m1");
     let restored = site.start("m1");
     site.wait_for("m1");
     drop(restored);
-    let _returned = [site.start_logged("m2"), site.start("m3")];
+    let returned = [site.start_logged("m2"), site.start("m3")];
     site.wait_for("m2");
     site.wait_for("m3");
     let _restored = site.start("m1");
     site.until_logged("m2", "--join leads to another cluster").await;
+
+    drop(returned);
+    let _restarted = [site.start("m2"), site.start("m3")];
+    site.wait_for("m2");
+    site.wait_for("m3");
 }

@@ -1,0 +1,104 @@
+//! Members with their own flags that are restored alone, and find the others through `--join`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio::net::TcpListener;
+
+use crate::support::cluster::{Cluster, Kind, Member, wait_until_member_serves};
+use crate::support::command::{Run as _, client, put, raft_kv, stdout};
+use crate::support::distant;
+
+async fn save(cluster: &Cluster, name: &str) -> PathBuf {
+    let file = cluster.folder().join(name);
+    stdout(client(cluster, &format!("snapshot save {}", file.display())).await);
+    file
+}
+
+fn set_join(members: &mut [Member], url: fn(&Member) -> String) {
+    let urls = Vec::from_iter(members.iter().map(url)).join(",");
+    for member in members {
+        member.remove_flag("initial-cluster");
+        member.remove_flag("initial-cluster-state");
+        member.set_flag("join", &urls);
+    }
+}
+
+fn restore_alone(member: &Member, file: &Path) {
+    let _ = fs::remove_dir_all(member.data_dir());
+    let alone = format!("--initial-cluster={}={}", member.name, member.peer_url());
+    raft_kv("snapshot restore").arg(file).args(member.restore_flags()).arg(alone).succeeds();
+}
+
+/// Starts a member, and checks that it exits with this text.
+async fn assert_refuses(member: &mut Member, text: &str) {
+    member.start();
+    assert!(!member.ends().await.success());
+    assert!(member.log().contains(text), "{}", member.log());
+}
+
+#[tokio::test]
+async fn restored_member_does_not_wait_for_the_client_port_of_one_that_wants_to_join() {
+    let source = Cluster::start(Kind::under_test(), 1, &[]).await;
+    let mut cluster = Cluster::new(Kind::under_test(), 2, &[]);
+    set_join(&mut cluster.members, Member::endpoint);
+    restore_alone(&cluster.members[0], &save(&source, "saved.db").await);
+    cluster.members[1].start();
+    cluster.members[1].says("cannot join the cluster yet", 0).await;
+    cluster.members[0].start();
+    cluster.wait_until_serving().await;
+    assert_eq!(stdout(client(&cluster, "member list").await).lines().count(), 2);
+}
+
+#[tokio::test]
+async fn restored_member_does_not_wait_for_itself_behind_a_proxy() {
+    let mut cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
+    put(&cluster, "greeting hello").await;
+    let file = save(&cluster, "saved.db").await;
+    let (member, proxy) =
+        (&mut cluster.members[0], TcpListener::bind("127.0.0.1:0").await.unwrap());
+    member.kill();
+    set_join(std::slice::from_mut(member), Member::peer_url);
+    member.set_flag("join", &format!("http://{}", proxy.local_addr().unwrap()));
+    tokio::spawn(distant::serve(proxy, member.peer_port, Duration::ZERO));
+    restore_alone(member, &file);
+    member.start();
+    wait_until_member_serves(member).await;
+    assert!(stdout(client(&cluster, "get greeting").await).contains("hello"));
+}
+
+#[tokio::test]
+async fn old_member_with_the_same_cluster_id_and_users_does_not_start_beside_a_restored_one() {
+    let mut cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
+    let file = save(&cluster, "saved.db").await;
+    cluster.add();
+    set_join(&mut cluster.members, Member::peer_url);
+    cluster.members[1].start();
+    cluster.wait_until_serving().await;
+    stdout(client(&cluster, "member wait m2").await);
+    cluster.members.iter_mut().for_each(Member::kill);
+
+    restore_alone(&cluster.members[0], &file);
+    cluster.members[0].start();
+    wait_until_member_serves(&mut cluster.members[0]).await;
+    for words in ["user add root:secret", "user grant-role root root", "auth enable"] {
+        raft_kv(words).endpoints(&cluster.endpoints()[..1]).succeeds();
+    }
+    assert_refuses(&mut cluster.members[1], "was restored as another cluster").await;
+    assert!(cluster.members[0].is_running());
+}
+
+#[tokio::test]
+async fn member_that_was_restored_from_other_data_does_not_join() {
+    let source = Cluster::start(Kind::under_test(), 1, &[]).await;
+    let mut cluster = Cluster::new(Kind::under_test(), 2, &[]);
+    set_join(&mut cluster.members, Member::peer_url);
+    for member in &cluster.members {
+        put(&source, "greeting hello").await;
+        restore_alone(member, &save(&source, "saved.db").await);
+    }
+    cluster.members[0].start();
+    wait_until_member_serves(&mut cluster.members[0]).await;
+    assert_refuses(&mut cluster.members[1], "other data (revision 2 there, and 3 here)").await;
+}
