@@ -92,20 +92,24 @@ impl Execution<'_> {
         join: &Join,
     ) -> Result<(Cluster, Sockets), StartError> {
         let mut own = Vec::new();
-        let url = loop {
+        let (url, other) = loop {
             // A random time, so that one of two members releases its ports first.
             let hold = HOLD_MIN + Duration::from_millis(random_u64()? % 1000);
-            match self.wait(self.look(self.bind(&cluster)?, &join.urls, &mut own, hold))? {
-                Look::Alone(sockets) => return Ok((cluster, sockets)),
-                Look::Running(url) => break url,
-                Look::Itself => {}
-                Look::Silent(url) => warn_rate_limited(format!(
-                    "this restored member waits for the process at {url}, which may be restored too. \
-                     If that is no member, stop it, or remove its URL from --join"
-                )),
-            }
+            let url =
+                match self.wait(self.look(self.bind(&cluster)?, &join.urls, &mut own, hold))? {
+                    Look::Alone(sockets) => return Ok((cluster, sockets)),
+                    Look::Running(url) => match self.wait(self.report_with_data(&url))? {
+                        Some(other) => break (url, other),
+                        None => url,
+                    },
+                    Look::Itself => continue,
+                    Look::Silent(url) => url,
+                };
+            warn_rate_limited(format!(
+                "this restored member waits for the process at {url}, which may be restored too. \
+                 If that is no member, stop it, or remove its URL from --join"
+            ));
         };
-        let other = self.wait(report(&self.addresses.dialer, &url, 2 * JOIN_WARNING_INTERVAL))?;
         self.check_same_restore(term, &url, other)?;
         warn!(%url, "another member was restored at the same time; joining it instead of serving alone");
         // Before the join, so that a later start cannot serve this data whatever it finds.
@@ -114,14 +118,25 @@ impl Execution<'_> {
         self.run(Action::Join(Joining { join: join.clone(), owner: None, unresolved: None }))
     }
 
+    /// Returns the report of the member at a URL, or pauses if there is none. One that is still joining
+    /// has no log yet, and so cannot tell the origin of its cluster's data.
+    async fn report_with_data(&self, url: &Url) -> Option<HealthReport> {
+        let other = report(&self.addresses.dialer, url, 2 * JOIN_WARNING_INTERVAL).await;
+        let other = other.filter(|it| it.history_number != 0);
+        if other.is_none() {
+            tokio::time::sleep(HOLD_MIN).await;
+        }
+        other
+    }
+
     /// Fails unless the `other` member was restored from the same data as this one, and at about its `term`.
     fn check_same_restore(
         &self,
         term: u64,
         url: &Url,
-        other: Option<HealthReport>,
+        other: HealthReport,
     ) -> Result<(), StartError> {
-        let other = other.filter(|other| {
+        let other = Some(other).filter(|other| {
             other.term.abs_diff(term) <= SAME_RESTORE_TERMS
                 && other.members.iter().all(|it| it.name != self.config.name)
         });

@@ -102,3 +102,22 @@ async fn member_that_was_restored_from_other_data_does_not_join() {
     wait_until_member_serves(&mut cluster.members[0]).await;
     assert_refuses(&mut cluster.members[1], "other data (revision 2 there, and 3 here)").await;
 }
+
+#[tokio::test]
+async fn restored_member_waits_for_one_without_data_instead_of_being_excluded() {
+    let mut cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
+    let file = save(&cluster, "saved.db").await;
+    // This founder responds like a member that has joined, and still waits for its checkpoint.
+    let mut other = Cluster::new(Kind::under_test(), 2, &[]);
+    let (member, empty) = (&mut cluster.members[0], &mut other.members[0]);
+    empty.start();
+    empty.says("cannot reach peer", 0).await;
+    member.kill();
+    set_join(std::slice::from_mut(member), Member::peer_url);
+    member.set_flag("join", &empty.peer_url());
+    restore_alone(member, &file);
+    member.start();
+    member.says("waits for the process at", 0).await;
+    empty.kill();
+    wait_until_member_serves(member).await;
+}
