@@ -107,8 +107,10 @@ async fn run(
             }
         }
     };
-    if has_signal || timeout(SIGNAL_DELAY, signals.next()).await.is_ok() {
-        // A shell that is told to exit leaves its children running, and the lock is released next.
+    // SIGPIPE only says that nobody reads the output.
+    let was_killed = status.signal().is_some_and(|it| it != Signal::PIPE.as_raw());
+    if has_signal || was_killed || timeout(SIGNAL_DELAY, signals.next()).await.is_ok() {
+        // A shell that is killed or told to exit leaves its children running, and the lock is released next.
         job.stop(grace_left()).await;
     }
     if client.txn(Txn::new().when(guard.held())).await.is_ok_and(|it| !it.succeeded) {

@@ -383,13 +383,17 @@ fn lost_lock_spares_the_orphans_of_inherited_children() {
 }
 
 #[test]
-fn remaining_processes_are_stopped_only_after_a_signal_to_lock_itself() {
+fn remaining_processes_are_stopped_only_after_a_signal_to_lock_or_its_command() {
     block_on(async {
         let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
         let script = r#"exec "$0" lock a -- sh -c 'trap "exit 3" TERM; sleep 100 & echo $!; wait'"#;
         let (mut holder, workers) = start_script(&cluster, script).await;
         kill_process(Pid::from_child(&holder), Signal::TERM).unwrap();
         assert_eq!((wait(&mut holder).code(), was_running(workers[0])), (Some(3), false));
+
+        let script = r#"exec "$0" lock a -- sh -c 'sleep 100 & echo $!; kill -KILL $$'"#;
+        let (mut holder, workers) = start_script(&cluster, script).await;
+        assert_eq!((wait(&mut holder).code(), was_running(workers[0])), (Some(137), false));
 
         let script = r#"exec "$0" lock a -- sh -c 'sleep 100 & echo $!; kill -PIPE $$'"#;
         let (mut holder, daemons) = start_script(&cluster, script).await;
