@@ -27,6 +27,8 @@ const FREED_MIN: u64 = 100;
 /// A delete keeps its history until later puts have added this much. So a mistake can be undone
 /// although a few puts follow it, however full the store is.
 const LAST_PUTS: u64 = 20;
+/// The deletes in a stretch whose history is worth less than the end of NOSPACE.
+const SMALL_DELETES: u64 = 1;
 /// The changes after which a stretch ends with its revision.
 const STRETCH: u64 = 5;
 
@@ -67,8 +69,8 @@ struct Stretch {
     overwritten: Footprint,
     /// The history that the deletions have made, with the `tombstones`.
     deleted: Footprint,
-    /// Whether any of the deletions is no expiry.
-    has_delete: bool,
+    /// The part of `deleted` that is not from expiries.
+    requested: Footprint,
 }
 
 impl Stretch {
@@ -81,7 +83,9 @@ impl Stretch {
         *added += change.added;
         *freed += change.freed;
         self.last = change.revision;
-        self.has_delete |= change.kind == ChangeKind::Deletion;
+        if change.kind == ChangeKind::Deletion {
+            self.requested += change.freed;
+        }
     }
 
     fn freed(&self, of: Dimension) -> u64 {
@@ -94,11 +98,14 @@ impl Stretch {
     }
 
     /// Returns whether `undelete` may need the history of these changes: they delete keys, or replace
-    /// values by far shorter ones. Expired keys do not keep a full store from accepting puts.
-    fn may_be_undone(&self, of: Dimension, is_alarmed: bool) -> bool {
-        self.has_delete
-            || of(self.deleted) > 0 && !is_alarmed
-            || of(self.overwritten) > 2 * of(self.put)
+    /// values by far shorter ones. Expired keys and small deletes, such as those of released locks,
+    /// do not keep a full store from accepting puts.
+    fn may_be_undone(&self, of: Dimension, pressure: Pressure) -> bool {
+        let has_deletes = match pressure.is_alarmed {
+            true => of(self.requested) >= pressure.part(of, SMALL_DELETES),
+            false => of(self.deleted) > 0,
+        };
+        has_deletes || of(self.overwritten) > 2 * of(self.put)
     }
 }
 
@@ -220,7 +227,7 @@ impl Fitting {
             if put >= pressure.part(of, LAST_PUTS) {
                 break;
             }
-            if stretch.may_be_undone(of, pressure.is_alarmed) {
+            if stretch.may_be_undone(of, pressure) {
                 end = index;
             }
         }

@@ -224,6 +224,8 @@ fn expired_keys_are_compacted_only_to_end_an_alarm() {
         let (key, value) = (format!("key{number}").into(), vec![b'v'; 100_000].into());
         case.store.apply(&Command::Put(Put { key, value, lease: id, ..Put::default() })).unwrap();
     }
+    case.put("lock".to_owned(), 0);
+    case.delete("lock");
     case.store.apply(&Command::LeaseRevoke(LeaseRevoke { id })).unwrap();
     assert_eq!(case.fit(), None);
     case.is_alarmed = true;
