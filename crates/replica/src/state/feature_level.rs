@@ -30,7 +30,7 @@
 //! | 18 | the same; followers commit and read in one round trip, and suspect a silent leader |
 //! | 19 | the same; data files may have compressed values |
 //! | 20 | revocations, and steps that detach a cluster or list its standbys; histories have identities |
-//! | 21 | the same; the formats that safe defaults need |
+//! | 21 | steps that record the members and the request limits of a source |
 
 use store::CostLimits;
 
@@ -98,7 +98,7 @@ impl FeatureLevel {
     /// Since this level checkpoints merge small data files. All members begin that together, so that
     /// their files stay equal.
     pub const MERGED_FILES: FeatureLevel = FeatureLevel(20);
-    /// Since this level members write the formats that safe defaults need, which 0.4.0 cannot read.
+    /// Since this level a standby records the members and the request limits of its source.
     pub const SAFE_DEFAULTS: FeatureLevel = FeatureLevel(21);
 
     /// Returns the limits of a command's cost at this level, given those of one step.
