@@ -107,7 +107,7 @@ async fn start_held_at_level_15() -> Cluster {
     std::fs::write(&file, encoder.into_bytes()).unwrap();
     let mut cluster = Cluster::new(Kind::RaftKv, 1, &[]);
     let member = &mut cluster.members[0];
-    let mut restore = isolated(&previous_release());
+    let mut restore = isolated(previous_release());
     restore.words("snapshot restore").arg(file.path()).args(member.restore_flags()).succeeds();
     member.set_flag("hold-upgrade", "true");
     member.program = Some(previous_release());
