@@ -53,7 +53,10 @@ pub(crate) async fn run(session: &Session, bench: Bench) -> Result<(), Failure> 
             "" => format!(
                 "{keys}, without a prefix; they may overwrite existing keys and are not removed"
             ),
-            _ => format!("{keys}; remove them afterwards with `raft-kv del --prefix {prefix}`"),
+            _ => format!(
+                "{keys}; remove them afterwards with `raft-kv del --prefix {}`",
+                quoting::shell_word(prefix)
+            ),
         });
     }
     let (run, cpu, signal) = local.run_until(drive(&connections, bench)).await?;

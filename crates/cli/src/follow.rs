@@ -235,7 +235,8 @@ async fn unfence(client: &Client, yes: bool) -> Result<String, Failure> {
 /// Names the clusters that a promoted cluster fences once it accepts writes.
 fn describe_claim(status: &StatusResponse) -> Option<String> {
     let urls = status.source_urls.iter().cloned().chain(rival_urls(status));
-    let urls = Vec::from_iter(BTreeSet::from_iter(urls)).join(",").replace(char::is_control, " ");
+    let urls = Vec::from_iter(BTreeSet::from_iter(urls)).join(",");
+    let urls = quoting::one_line(&urls);
     (status.promoted_revision > 0).then(|| match status.source_cluster_id {
         0 => format!("This cluster was promoted, so this fences any earlier primary at {urls}."),
         id => format!("This cluster was promoted, so this fences cluster {id:x} and any earlier primary at {urls}."),
@@ -243,6 +244,7 @@ fn describe_claim(status: &StatusResponse) -> Option<String> {
 }
 
 async fn run(client: &Client, request: RunRequestV2) -> Result<String, Failure> {
+    raft_kv_client::transport::refuse_credentials(&request.urls.join(","))?;
     let changes_state = request.operation() != Operation::Verify && !request.is_dry_run;
     let (mut step, mut progress) = (String::new(), None);
     let show = |response: &RunResponse| {
@@ -338,7 +340,7 @@ fn as_text(status: &StatusResponse) -> String {
     lines.extend((!status.next_step.is_empty()).then(|| ("next", status.next_step.clone())));
     // The texts quote the source's errors and URLs.
     let line = |(name, value): &(&str, String)| {
-        format!("{:10}{}\n", format!("{name}:"), value.replace(char::is_control, " "))
+        format!("{:10}{}\n", format!("{name}:"), quoting::one_line(value))
     };
     lines.iter().map(line).collect()
 }

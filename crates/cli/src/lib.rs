@@ -107,7 +107,7 @@ pub use signals::exit_signals;
 pub use snapshot::{Freshness, save_snapshot};
 pub use spelling::{full_command_name, normalize};
 pub use status::status;
-pub use stdio::{print, print_error};
+pub use stdio::{exit_with_usage, print, print_error};
 pub use table::size as format_size;
 pub use undelete::{ArchiveQuery, ArchivedKeys, Undelete, undelete};
 pub use upgrade::{UpgradeCommand, upgrade};

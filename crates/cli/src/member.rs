@@ -3,6 +3,7 @@
 use prost::Message;
 use proto::etcdserverpb::{self as pb, MemberListResponse};
 use proto::texts;
+use raft_kv_client::transport::refuse_credentials;
 use raft_kv_client::{Client, Error};
 
 use crate::answer::{Answer, Format};
@@ -35,6 +36,7 @@ pub(crate) async fn run(session: &Session, command: MemberCommand) -> Result<(),
             (id, "removed from", client.member_remove(id).await.map(|it| (it.header, it.members)))
         }
         MemberCommand::Update { member, peer_urls } => {
+            refuse_credentials(&peer_urls.join(","))?;
             let id = find(&member).await?;
             (
                 id,
@@ -91,6 +93,7 @@ async fn add(
 ) -> Result<(), Failure> {
     check_format(session)?;
     let (client, advertised) = (session.client()?, peer_urls.join(","));
+    refuse_credentials(&advertised)?;
     let answer = client.member_add(peer_urls, is_learner).await;
     let response = explained(&client, answer).await?;
     if session.format == Format::Protobuf {
@@ -108,10 +111,17 @@ async fn add(
         member.peer_urls.iter().map(move |url| format!("{name}={url}"))
     });
     let cluster = cluster.collect::<Vec<_>>().join(",");
+    let [name, cluster, advertised] = [name, &cluster, &advertised].map(value_of_variable);
     session.print(format!(
-        "\nETCD_NAME={name:?}\nETCD_INITIAL_CLUSTER={cluster:?}\n\
-         ETCD_INITIAL_ADVERTISE_PEER_URLS={advertised:?}\nETCD_INITIAL_CLUSTER_STATE=\"existing\"\n"
+        "\nETCD_NAME={name}\nETCD_INITIAL_CLUSTER={cluster}\n\
+         ETCD_INITIAL_ADVERTISE_PEER_URLS={advertised}\nETCD_INITIAL_CLUSTER_STATE=\"existing\"\n"
     ))
+}
+
+/// Returns a value in etcdctl's double quotes, unless a shell would read something else from them.
+fn value_of_variable(value: &str) -> String {
+    let quoted = go_values::quote(value.as_bytes());
+    if quoted.contains(['$', '`', '!', '\\']) { quoting::shell_word(value) } else { quoted }
 }
 
 fn print_change(

@@ -1,12 +1,13 @@
 //! Reads passwords from standard input.
 
-use std::io::{Write, stderr, stdin};
+use std::io::stdin;
 
 use rustix::io::Errno;
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
 use signal_hook::consts::SIGINT;
 
 use crate::failure::Failure;
+use crate::stdio::{print_error, print_prompt};
 use crate::words::without_bom;
 
 /// Maximum length of a password, so that the wrong file on standard input is an error.
@@ -24,12 +25,12 @@ pub(crate) fn prompt(text: &str) -> Result<String, Failure> {
             Failure::error(format!("cannot turn off the terminal's echo: {error}"))
         })?;
     }
-    let _ = write!(stderr(), "{text}");
+    print_prompt(text);
     let line = read_line(interrupt);
     if let Some(original) = original {
         let _ = tcsetattr(stdin(), OptionalActions::Now, &original);
     }
-    let _ = writeln!(stderr());
+    print_error("");
     line?.ok_or_else(|| {
         let _ = signal_hook::low_level::emulate_default_handler(SIGINT);
         Failure::error("interrupted")

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft_kv_client::transport::Endpoint;
+use raft_kv_client::transport::{Endpoint, refuse_credentials};
 use raft_kv_client::{Client, Options};
 
 use crate::answer::{Format, Style};
@@ -160,6 +160,7 @@ fn endpoints(flag: &[String], environment: Option<&str>) -> Result<Vec<String>, 
         ([], Some(environment)) => environment.to_owned(),
         (flag, _) => flag.join(","),
     };
+    refuse_credentials(&given)?;
     let names = given.split(',').map(str::trim).filter(|name| !name.is_empty());
     let names: Vec<String> = names.map(str::to_owned).collect();
     if names.is_empty() {

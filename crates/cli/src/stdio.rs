@@ -1,13 +1,15 @@
 //! Writes to standard output and standard error, also when nobody reads them any more.
+//! On a terminal, control characters are escaped, so that no key or name can command it.
 
 use std::fmt::Display;
-use std::io::{ErrorKind, Result, Write};
+use std::io::{ErrorKind, Result, Write as _, stderr, stdout};
+
+use quoting::{without_passwords, write_text};
 
 /// Writes a result to standard output. When its reader has gone (`| head`), SIGPIPE ends the
 /// process silently, as it ends etcdctl and cat.
 pub fn print(bytes: impl AsRef<[u8]>) -> Result<()> {
-    let mut out = std::io::stdout().lock();
-    let written = out.write_all(bytes.as_ref()).and_then(|()| out.flush());
+    let written = write_text(stdout().lock(), bytes.as_ref());
     if written.as_ref().is_err_and(|error| error.kind() == ErrorKind::BrokenPipe) {
         let _ = signal_hook::low_level::emulate_default_handler(signal_hook::consts::SIGPIPE);
     }
@@ -17,5 +19,25 @@ pub fn print(bytes: impl AsRef<[u8]>) -> Result<()> {
 /// Writes a line to standard error, and ignores failures: nothing depends on whether somebody reads
 /// it.
 pub fn print_error(line: impl Display) {
-    let _ = writeln!(std::io::stderr(), "{line}");
+    print_prompt(&format!("{line}\n"));
+}
+
+/// Does the same without ending the line.
+pub(crate) fn print_prompt(text: &str) {
+    let _ = write_text(stderr().lock(), without_passwords(text).as_bytes());
+}
+
+/// Erases the terminal at standard output.
+pub(crate) fn clear_screen() {
+    // The next `print` flushes this, and reports a failure.
+    let _ = stdout().write_all(b"\x1b[H\x1b[2J");
+}
+
+/// Ends the process as `clap::Error::exit` does, which would repeat the arguments unescaped.
+pub fn exit_with_usage(error: &clap::Error) -> ! {
+    if !error.use_stderr() {
+        error.exit();
+    }
+    print_prompt(&error.render().to_string());
+    std::process::exit(error.exit_code())
 }

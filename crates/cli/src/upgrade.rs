@@ -60,7 +60,7 @@ async fn call(client: &Client, command: UpgradeCommand) -> Result<StatusResponse
 fn as_text(status: &StatusResponse) -> String {
     let mut lines = Vec::new();
     for Member { id, name, release, supported_level, holds_upgrade, .. } in &status.members {
-        let (name, release) = (name.escape_debug(), release.escape_debug());
+        let (name, release) = (quoting::one_line(name), quoting::one_line(release));
         let holds = if *holds_upgrade { ", holds upgrades" } else { "" };
         lines.push(match supported_level {
             0 => format!("{id:x}, {name}, not connected\n"),

@@ -263,6 +263,8 @@ impl Rotation {
             let reason = "at least one endpoint is required".into();
             return Err(Error::Endpoint { endpoint: String::new(), reason });
         }
+        // A comma in a password has split its URL into several names.
+        crate::transport::refuse_credentials(&names.join(","))?;
         let connection = |name: &String| {
             if let Some(known) = known.iter().find(|known| known.name == *name) {
                 return Ok(known.clone());

@@ -14,7 +14,7 @@ pub use tonic::Code;
 pub enum Error {
     /// An endpoint is malformed or has an unsupported scheme. No request was sent.
     Endpoint {
-        /// The endpoint as it was given.
+        /// The endpoint as it was given, without a user or a password.
         endpoint: String,
         /// The reason why the endpoint cannot be used.
         reason: String,

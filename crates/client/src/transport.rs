@@ -52,9 +52,10 @@ impl Endpoint {
     /// TLS, but does not resolve the host or connect.
     ///
     /// # Errors
-    /// [`Error::Endpoint`] if `name` has another scheme, or is not a host and a port.
+    /// [`Error::Endpoint`] if `name` has another scheme or a password, or is not a host and a port.
     /// [`Error::Options`] if a TLS file cannot be used.
     pub fn new(name: &str, options: &Options) -> Result<Endpoint, Error> {
+        refuse_credentials(name)?;
         let invalid =
             |reason: &str| Error::Endpoint { endpoint: name.to_owned(), reason: reason.to_owned() };
         let (scheme, uri, socket) = match socket_path(name) {
@@ -177,6 +178,28 @@ impl Endpoint {
             // cancellations would close the connection, and fail the writes in flight.
             .http2_max_local_error_reset_streams(None)
     }
+}
+
+/// Checks that no URL of a comma-separated list has the form `user:password@host`. Such a password
+/// logs nobody in, and would appear wherever the URL is shown.
+///
+/// # Errors
+/// [`Error::Endpoint`], which names only the part of the URL after the password.
+pub fn refuse_credentials(urls: &str) -> Result<(), Error> {
+    let has_credentials = |url: &&str| match url.split_once("://") {
+        // The scheme may follow a member's name, as in `name=unix://path`.
+        Some((scheme, address)) => {
+            let scheme = scheme.to_ascii_lowercase();
+            address.contains('@') && !scheme.ends_with("unix") && !scheme.ends_with("unixs")
+        }
+        None => url.contains('@') && socket_path(url.trim()).is_none(),
+    };
+    // A password may have commas and `@`, so only the last match is known to end with a host.
+    let Some(url) = urls.rsplit(',').find(has_credentials) else { return Ok(()) };
+    Err(Error::Endpoint {
+        endpoint: format!("***@{}", url.rsplit('@').next().unwrap_or_default()),
+        reason: "a URL must not contain a user or a password; remove them from it".to_owned(),
+    })
 }
 
 /// Returns the scheme, which may be empty, and the address of a TCP endpoint.

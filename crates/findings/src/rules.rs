@@ -282,7 +282,7 @@ impl Findings {
             let cause = format!("the standby {name} has not followed for over a minute");
             let remedy = format!(
                 "Run `raft-kv follow status` there. If it is gone for good, run `raft-kv follow stop {}` here",
-                urls.as_deref().unwrap_or("URLS")
+                quoting::shell_word(urls.as_deref().unwrap_or("URLS"))
             );
             self.add(Kind::StandbySilent, None, &cause, &remedy);
         }

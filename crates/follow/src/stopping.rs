@@ -107,7 +107,8 @@ pub(crate) fn stop_command(following: &Following, rival: &Rival) -> String {
     if is_old_source(following, rival) {
         return "`raft-kv follow stop`".to_owned();
     }
-    format!("`raft-kv follow stop {}`", own_urls(&following.rivals, rival).join(","))
+    let urls = own_urls(&following.rivals, rival).join(",");
+    format!("`raft-kv follow stop {}`", quoting::shell_word(urls))
 }
 
 /// Returns the URLs that the command `follow stop` needs to end the watching of a listed rival.

@@ -99,7 +99,7 @@ fn create(options: Options, global: &cli::Global) -> Result<String, String> {
 pub fn shell_words(flags: &[String], separator: &str) -> String {
     let quoted = flags.iter().map(|flag| match flag.split_once('=') {
         Some((name, value)) => {
-            format!("{name}={}", shlex::try_quote(value).unwrap_or(value.into()))
+            format!("{name}={}", quoting::shell_word(value))
         }
         None => flag.clone(),
     });

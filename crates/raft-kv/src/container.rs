@@ -36,7 +36,7 @@ pub fn run(words: Vec<OsString>) -> ExitCode {
     let words = match checked {
         Ok(words) => words,
         Err(why) => {
-            eprintln!("{NAME}: {why}");
+            cli::print_error(format_args!("{NAME}: {why}"));
             return ExitCode::from(2);
         }
     };
@@ -45,7 +45,7 @@ pub fn run(words: Vec<OsString>) -> ExitCode {
         Ok(binary) => Command::new(binary).arg0(&words[0]).args(&words[1..]).exec(),
         Err(error) => error,
     };
-    eprintln!("{NAME}: cannot run {}: {error}", words[0].display());
+    cli::print_error(format_args!("{NAME}: cannot run {}: {error}", words[0].display()));
     ExitCode::FAILURE
 }
 

@@ -142,7 +142,7 @@ impl Tool {
     /// Reports a command line that clap refused.
     fn report(self, error: &clap::Error) -> ExitCode {
         let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand) else {
-            error.exit()
+            cli::exit_with_usage(error)
         };
         let advice = FOR_ETCD_FILES.iter().find(|(command, _)| command == name);
         let text = match (self, advice) {
@@ -155,7 +155,7 @@ impl Tool {
             _ if !self.has(name) && Program::command().find_subcommand(name).is_some() => {
                 format!("`{name}` is not a command of {}; run `raft-kv {name}`", self.name())
             }
-            _ => error.exit(),
+            _ => cli::exit_with_usage(error),
         };
         cli::print_error(format_args!("Error: {text}"));
         ExitCode::FAILURE

@@ -166,7 +166,9 @@ fn main() -> ExitCode {
     help::arrange(Program::command())
         .try_get_matches_from(cli::normalize(std::env::args_os()))
         .and_then(|matches| Program::from_arg_matches(&matches))
-        .unwrap_or_else(|error| help::suggest_server(error, &first.to_string_lossy()).exit())
+        .unwrap_or_else(|error| {
+            cli::exit_with_usage(&help::suggest_server(error, &first.to_string_lossy()))
+        })
         .run(Program::command())
 }
 

@@ -117,9 +117,9 @@ impl Trial {
             false => format!("keeps {}", self.data_dir.display()),
         };
         format!(
-            "The trial serves at {endpoint}. To use it as root, run in another shell:\n  source '{}'\n\
+            "The trial serves at {endpoint}. To use it as root, run in another shell:\n  source {}\n\
              Ctrl-C ends it, and {end}.\n",
-            settings.display().to_string().replace('\'', r"'\''")
+            quoting::shell_word(settings)
         )
     }
 }

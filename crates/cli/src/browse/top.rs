@@ -14,13 +14,12 @@ use crate::arguments::browse::Top;
 use crate::endpoint::endpoints;
 use crate::failure::Failure;
 use crate::json::{self, Object};
-use crate::stdio::print_error;
+use crate::stdio::{clear_screen, print_error};
 
 /// The time beyond the interval in which a member must respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Rows that each member sends, so that the sums of the printed rows are nearly always complete.
 const MEMBER_ROWS: u32 = 1000;
-const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 /// Requests, received bytes and sent bytes per second, and watchers.
 type Rates = [f64; 4];
@@ -61,7 +60,10 @@ pub(super) async fn top(out: &Output<'_>, options: &Top) -> Result<(), Failure> 
         } else {
             as_text(out, &lists) + &budgets::as_text(out, &busy)
         };
-        out.session.print(if is_live { format!("{CLEAR_SCREEN}{text}") } else { text })?;
+        if is_live {
+            clear_screen();
+        }
+        out.session.print(text)?;
         for (endpoint, error) in errors {
             print_error(format_args!("The requests to {endpoint} are missing ({error})"));
             is_complete = false;

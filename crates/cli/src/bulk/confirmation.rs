@@ -1,9 +1,10 @@
 //! Asks the user before keys are written, or a cluster is promoted.
 
-use std::io::{IsTerminal as _, Write as _, stderr, stdin};
+use std::io::{IsTerminal as _, stdin};
 
 use super::count;
 use crate::failure::Failure;
+use crate::stdio::print_prompt;
 
 /// Fails if [`confirm`] could not ask, so that a command fails before its slow steps.
 pub(crate) fn require_terminal() -> Result<(), Failure> {
@@ -23,7 +24,7 @@ pub(crate) fn confirm(keys: usize) -> Result<(), Failure> {
 
 /// Fails unless the user answers a question with yes.
 pub(crate) fn ask(question: &str) -> Result<(), Failure> {
-    let _ = write!(stderr(), "{question} [y/N] ");
+    print_prompt(&format!("{question} [y/N] "));
     let mut line = String::new();
     let agrees = stdin().read_line(&mut line).is_ok()
         && matches!(line.trim().to_lowercase().as_str(), "y" | "yes");

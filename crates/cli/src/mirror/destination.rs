@@ -27,7 +27,7 @@ pub(super) fn client(session: &Session, options: &MakeMirror) -> Result<Client, 
     if names.is_empty() {
         return Err(Failure::arguments("the destination is empty; give it as host:port"));
     }
-    if names.iter().any(|name| name.contains('@') && !name.starts_with("unix")) {
+    if raft_kv_client::transport::refuse_credentials(&list.0).is_err() {
         return Err(Failure::arguments("the destination cannot contain a user; use --dest-user"));
     }
     session.destination_client(&names, &options.destination_security())

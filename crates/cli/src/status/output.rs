@@ -30,7 +30,7 @@ pub(super) fn as_text(survey: &Survey, findings: &Findings) -> String {
         count => format!("{count} problems need an operator."),
     });
     // Names and error texts must neither control the terminal nor add lines.
-    lines.iter().map(|line| line.replace(char::is_control, "\u{fffd}") + "\n").collect()
+    lines.iter().map(|line| quoting::one_line(line) + "\n").collect()
 }
 
 fn member_lines(survey: &Survey) -> Vec<String> {

@@ -44,9 +44,9 @@ pub(super) fn check(survey: &Survey, findings: &mut Findings) -> bool {
 
 /// Returns the remedy for an owner of certificates that the file at `path` names.
 fn revoking(owner: &str, path: &Path) -> String {
-    let command = format!("raft-kv setup revoke {owner}");
+    let command = format!("raft-kv setup revoke {}", quoting::shell_word(owner));
     let directory = path.ancestors().nth(2).filter(|it| it.join("cluster.json").exists());
-    match directory.and_then(|it| shlex::try_quote(it.to_str()?).ok()) {
+    match directory.map(quoting::shell_word) {
         Some(directory) => {
             format!("Once the old machine is no member, run `{command} --dir {directory}`")
         }

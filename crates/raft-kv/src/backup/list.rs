@@ -37,10 +37,7 @@ pub(super) fn as_text(catalogs: &[Listed]) -> String {
             members.iter().map(|it| format!("{} ({})", it.name, it.peer_urls.join(","))),
         );
         if !members.is_empty() {
-            lines.push(format!(
-                "  written by {}\n",
-                members.join(", ").replace(char::is_control, " ")
-            ));
+            lines.push(format!("  written by {}\n", quoting::one_line(&members.join(", "))));
         }
         if catalog.lacks_beginning() {
             lines.push(

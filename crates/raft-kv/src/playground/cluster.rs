@@ -5,6 +5,7 @@ use server::settings::LocalMember;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::net::TcpListener;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ExitStatus, Stdio};
@@ -186,6 +187,7 @@ impl Cluster {
         let log = File::options()
             .create(true)
             .append(true)
+            .mode(0o600)
             .open(log_path(&self.data_dir, &member.name))
             .context("cannot open a member's log file")?;
         let child = without_variables(&self.binary, &["ETCD_"])

@@ -1,8 +1,9 @@
 //! The texts that the playground shows.
 
 use std::fmt::Display;
-use std::io::Write;
 use std::path::PathBuf;
+
+use quoting::shell_word;
 
 use super::cluster::Cluster;
 use crate::cert::{Subject, shell_words};
@@ -31,13 +32,13 @@ client commands, the same as `raft-kv COMMAND` (try `get --help`)
 
 /// Writes a line, if anybody still reads: members must be stopped when the terminal is gone, too.
 pub fn print_line(line: impl Display) {
-    let _ = writeln!(std::io::stdout(), "{line}");
+    let _ = quoting::write_text(std::io::stdout().lock(), format!("{line}\n").as_bytes());
 }
 
 /// The text that is shown once all members serve.
 pub fn welcome(cluster: &Cluster) -> String {
     let client = cluster.client();
-    let (binary, endpoints) = (client.binary.display(), &client.endpoints);
+    let (binary, endpoints) = (shell_word(&client.binary), &client.endpoints);
     let tls = client.certificates.as_ref().map(|files| files.client_flags(&Subject::root()));
     let tls = tls.map(|flags| format!(" {}", shell_words(&flags, " "))).unwrap_or_default();
     let first = endpoints.split(',').next().unwrap_or_default();
@@ -60,10 +61,7 @@ pub fn welcome(cluster: &Cluster) -> String {
 /// Says how to give a browser the client certificate, without which the members refuse it.
 fn browser_hint([ca, certificate, key]: [PathBuf; 3]) -> String {
     let bundle = certificate.with_extension("p12");
-    let [ca, certificate, key, bundle] = [ca, certificate, key, bundle].map(|path| {
-        let path = path.to_string_lossy();
-        shlex::try_quote(&path).unwrap_or_else(|_| path.clone()).into_owned()
-    });
+    let [ca, certificate, key, bundle] = [ca, certificate, key, bundle].map(shell_word);
     format!(
         "  the browser must trust {ca}, and needs a client certificate; import the result of\n  \
          openssl pkcs12 -export -in {certificate} -inkey {key} -out {bundle}\n"

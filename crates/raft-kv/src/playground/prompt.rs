@@ -71,7 +71,7 @@ fn read_terminal(events: &Sender<Event>, may_go_on: &Receiver<()>, news: Receive
     editor.set_helper(Some(Typed::default()));
     match editor.create_external_printer() {
         Ok(mut printer) => drop(std::thread::spawn(move || {
-            news.iter().try_for_each(|line| printer.print(line + "\n"))
+            news.iter().try_for_each(|line| printer.print(quoting::one_line(&line) + "\n"))
         })),
         // There is no way to write above the prompt if the output is no terminal, or a simple one.
         Err(_) => print_news(news),

@@ -8,6 +8,7 @@ use crate::node::shared::{Needs, Shared};
 use crate::rpc::call::audit::Kind;
 use crate::rpc::call::{Requests, Responses, decode, status};
 use proto::follow as pb;
+use raft_kv_client::transport::refuse_credentials;
 use std::sync::Arc;
 use tokio::sync::{oneshot, watch};
 use tonic::Status;
@@ -28,7 +29,8 @@ pub(super) const RPCS: &[Rpc] = &[
     .about(Kind::Other, |_, _| ()),
     Rpc::unary("Fence", Rule::Admin, &[], |service, caller, message, call| {
         let (service, is_follower) = (Arc::clone(service), caller.is_follower());
-        call.answer_in_task(message, move |request| async move {
+        call.answer_in_task(message, move |request: pb::FenceRequestV2| async move {
+            request.successor.iter().try_for_each(|it| check_urls(&it.client_urls))?;
             let served = follow::serve_fence(&service.follow_host(), request, is_follower).await;
             served.map(|()| pb::FenceResponse::default())
         });
@@ -47,6 +49,7 @@ pub(super) const STANDBY_RPCS: &[Rpc] =
     &[Rpc::unary("Report", Rule::Admin, &[], |service, _, message, call| {
         let service = Arc::clone(service);
         call.answer_in_task(message, move |report: pb::StandbyReport| async move {
+            check_urls(&report.client_urls)?;
             let listed = Arc::clone(&service.published.load().cluster);
             service.follower.standbys().note(report.cluster_id, &listed.following.standbys);
             let served = follow::serve_report(&service.follow_host(), report).await;
@@ -54,6 +57,12 @@ pub(super) const STANDBY_RPCS: &[Rpc] =
         });
     })
     .about(Kind::Other, |_, _| ())];
+
+/// Refuses URLs with a password, which would be stored, logged and shown.
+fn check_urls(urls: &[String]) -> Result<(), Status> {
+    refuse_credentials(&urls.join(","))
+        .map_err(|it| Status::invalid_argument(format!("raft-kv: {it}")))
+}
 
 impl Shared {
     /// Describes the state of following at this member.
@@ -91,6 +100,7 @@ impl Shared {
         if pb::Operation::try_from(request.operation).is_err() {
             return Err(Status::invalid_argument("raft-kv: this release lacks that operation"));
         }
+        check_urls(&request.urls)?;
         let ((progress, mut steps), (result, mut outcome)) =
             (watch::channel(pb::RunResponse::default()), oneshot::channel());
         self.follower.submit(Job { request, progress, result })?;

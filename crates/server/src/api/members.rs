@@ -139,7 +139,8 @@ fn place(state: &ReadState, request: JoinRequest) -> Result<Place, String> {
     if members.all.iter().any(|member| member.name == name && Some(member) != replaced) {
         return Err(format!(
             "a member named {name} already exists: use a different --name, or replace it with \
-             --replace {name}"
+             --replace {}",
+            quoting::shell_word(&name)
         ));
     }
     let (replaces, is_learner) =

@@ -60,7 +60,7 @@ pub(super) fn follow_operation(request: Bytes, subject: &mut Subject) {
         add_number(subject, "force", request.is_forced);
     }
     if !request.urls.is_empty() {
-        subject.details.push(("urls", request.urls.join(",").into()));
+        subject.details.push(("urls", url_list(&request.urls).into()));
     }
 }
 
@@ -161,9 +161,15 @@ pub(super) fn revoked(request: Bytes, subject: &mut Subject) {
     subject.keys.push(("revoke", key, range_end));
 }
 
+/// Joins URLs. A list with a password, which its handler refuses, is not recorded.
+fn url_list(urls: &[String]) -> String {
+    let list = urls.join(",");
+    raft_kv_client::transport::refuse_credentials(&list).map_or("***".to_owned(), |()| list)
+}
+
 pub(super) fn new_member(request: Bytes, subject: &mut Subject) {
     let urls = read::<pb::MemberAddRequest>(request).peer_urls;
-    subject.details.push(("peer_urls", urls.join(",").into()));
+    subject.details.push(("peer_urls", url_list(&urls).into()));
 }
 
 pub(super) fn member(request: Bytes, subject: &mut Subject) {
@@ -173,7 +179,7 @@ pub(super) fn member(request: Bytes, subject: &mut Subject) {
 pub(super) fn moved_member(request: Bytes, subject: &mut Subject) {
     let pb::MemberUpdateRequest { id, peer_urls } = read(request);
     add_id(subject, "member", id);
-    subject.details.push(("peer_urls", peer_urls.join(",").into()));
+    subject.details.push(("peer_urls", url_list(&peer_urls).into()));
 }
 
 /// Names a change of an alarm. Probes list the alarms, which is not recorded.

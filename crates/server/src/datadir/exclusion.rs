@@ -70,7 +70,7 @@ pub fn read(dir: &DataDir) -> Option<(Exclusion, String)> {
     let (exclusion, marker) = find(&dir.files)?;
     let recorded = fs::read_to_string(&marker).ok();
     let recorded = recorded.as_deref().and_then(|text| text.strip_suffix('\n'));
-    let recorded = recorded.map(|line| line.replace(char::is_control, " "));
+    let recorded = recorded.map(quoting::one_line);
     let message = recorded.unwrap_or_else(|| message(&dir.root, exclusion, &marker, None));
     Some((exclusion, format!("excluded at an earlier start: {message}")))
 }
@@ -118,14 +118,16 @@ fn message(data_dir: &Path, exclusion: Exclusion, marker: &Path, via: Option<&Ur
              acknowledged writes that the other history lacks. To adopt the other history, move \
              the directory away and start with {join} (that needs a quorum). To keep this one, \
              stop the members of the other for good, delete {}, and start again; without a \
-             quorum, run `raft-kv recover {path} --new-cluster` first",
-            marker.display()
+             quorum, run `raft-kv recover {} --new-cluster` first",
+            marker.display(),
+            quoting::shell_word(data_dir)
         ),
     }
 }
 
 fn join_flag(via: Option<&Url>) -> String {
-    format!("--join={}", via.map_or("ADDRESS_OF_ANOTHER_MEMBER".to_owned(), Url::to_string))
+    let address = via.map_or("ADDRESS_OF_ANOTHER_MEMBER".to_owned(), Url::to_string);
+    format!("--join={}", quoting::shell_word(address))
 }
 
 fn marker(data_dir: &Path, exclusion: Exclusion, incarnation_id: u64) -> PathBuf {

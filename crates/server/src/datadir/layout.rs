@@ -115,7 +115,7 @@ pub fn has_log(path: &Path) -> io::Result<bool> {
 
 fn beside_etcd(root: &Path, folders: &[&str]) -> io::Error {
     let folders: Vec<String> = folders.iter().map(|name| format!("{FOLDER}/{name}")).collect();
-    let (root, folders) = (quoted(root), folders.join(" "));
+    let (root, folders) = (absolute_word(root), folders.join(" "));
     io::Error::other(format!(
         "it holds two sets of data, Raft-KV's and etcd's ({folders}); nothing was changed. To keep \
          Raft-KV's, run `cd {root} && mv {folders} \"$(mktemp -d -p .)\"`. To use etcd's, \
@@ -124,7 +124,7 @@ fn beside_etcd(root: &Path, folders: &[&str]) -> io::Error {
 }
 
 fn two_members(root: &Path) -> io::Error {
-    let root = quoted(root);
+    let root = absolute_word(root);
     io::Error::other(format!(
         "it holds two sets of data, one at its top and one in member/; nothing was changed. To \
          keep the one at the top, run `cd {root} && mv member \"$(mktemp -d -p .)\"`. To keep \
@@ -134,8 +134,7 @@ fn two_members(root: &Path) -> io::Error {
     ))
 }
 
-/// Returns a path as one word for a shell.
-fn quoted(path: &Path) -> String {
-    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    shlex::try_quote(&path.to_string_lossy()).map(String::from).unwrap_or_default()
+/// Returns the absolute path as one word for a shell.
+fn absolute_word(path: &Path) -> String {
+    quoting::shell_word(std::path::absolute(path).unwrap_or_else(|_| path.to_owned()))
 }

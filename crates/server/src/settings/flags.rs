@@ -6,6 +6,7 @@
 use crate::settings::file::ConfigFile;
 use crate::settings::flag_names::{self, current_name, find, nearest, retired};
 use crate::settings::flag_table::{RETIRED, Use, ValueType};
+use raft_kv_client::transport::refuse_credentials;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -94,6 +95,8 @@ pub enum FlagError {
         /// The expected syntax, in words.
         expected: String,
     },
+    /// A URL in this flag's value has a user or a password.
+    Credentials(&'static str),
     /// A flag was given on the command line and in the environment.
     Twice(&'static str),
     /// A flag has no effect here, and may not be ignored.
@@ -126,6 +129,10 @@ impl fmt::Display for FlagError {
             FlagError::Mismatch { name, value, expected } => {
                 write!(f, "--{name} {value:?}: expected {expected}")
             }
+            FlagError::Credentials(name) => write!(
+                f,
+                "--{name}: a URL must not contain a user or a password; remove them from it"
+            ),
             FlagError::Twice(name) => write!(
                 f,
                 "conflicting environment variable {} is shadowed by --{name}; give only one",
@@ -305,6 +312,9 @@ fn validate(given: &mut Flags) -> Result<(), FlagError> {
     let mut ignored = Vec::new();
     for (name, value) in &mut given.values {
         let flag = find(name).expect("only flags of the table are kept");
+        if takes_urls(name) && refuse_credentials(value).is_err() {
+            return Err(FlagError::Credentials(flag.name));
+        }
         let mismatch =
             |expected| FlagError::Mismatch { name: flag.name, value: value.clone(), expected };
         *value = flag.kind.normalize(value).map_err(mismatch)?;
@@ -321,6 +331,13 @@ fn validate(given: &mut Flags) -> Result<(), FlagError> {
         given.warnings.push(given.locate(&warning));
     }
     Ok(())
+}
+
+/// Returns whether a flag's value has URLs of servers. The archive checks `--backup-url`, whose path
+/// may have an `@`.
+fn takes_urls(name: &str) -> bool {
+    ["-urls", "-endpoints"].iter().any(|end| name.ends_with(end))
+        || ["initial-cluster", "join", "follow", "cors", "discovery-srv"].contains(&name)
 }
 
 /// Returns the environment variable of a flag.
@@ -475,6 +492,22 @@ mod tests {
     fn what_may_not_be_ignored_is_refused() {
         assert!(run(&["--discovery="], &[]).is_ok());
         assert!(run(&["--discovery=x"], &[]).is_err());
+    }
+
+    #[test]
+    fn url_with_a_password_is_refused_without_being_repeated() {
+        let has_urls = |text: &str| text.contains("URLs") || text.contains("client endpoints");
+        let described = FLAGS.iter().filter(|it| has_urls(it.help)).map(|it| it.name);
+        let described = described.filter(|it| !["initial-cluster-token"].contains(it));
+        for name in described.chain(["initial-cluster", "join", "cors"]) {
+            for url in ["http://a:1,http://root:se,cret@b:1", "root:secret@b:1"] {
+                let refusal = Err(FlagError::Credentials(name));
+                assert_eq!(run(&[&format!("--{name}={url}")], &[]), refusal);
+                assert_eq!(run(&[], &[(&variable(name), url)]), refusal);
+            }
+        }
+        let harmless = ["--initial-cluster=a@b=http://a:1,c=unix://d@e", "--follow=unix:@a"];
+        assert!(run(&harmless, &[]).is_ok());
     }
 
     #[test]

@@ -86,25 +86,25 @@ impl LogQueue {
         })
     }
 
-    /// Does the same for a file, to which lines are appended.
+    /// Does the same for a file, to which lines are appended. Only its owner can read a new one.
     ///
     /// # Errors
     /// Also when the file cannot be opened.
     pub fn for_file(path: &Path) -> io::Result<LogQueue> {
-        LogQueue::open(path, 0o666, None)
+        LogQueue::open(path, None)
     }
 
-    /// Does the same for a private file that counts its own losses, in the line that `loss` makes.
+    /// Does the same for a file that counts its own losses, in the line that `loss` makes.
     ///
     /// # Errors
     /// Those of [`LogQueue::for_file`].
     pub fn for_records(path: &Path, loss: fn(u64) -> String) -> io::Result<LogQueue> {
-        LogQueue::open(path, 0o600, Some(loss))
+        LogQueue::open(path, Some(loss))
     }
 
-    fn open(path: &Path, mode: u32, loss: Option<fn(u64) -> String>) -> io::Result<LogQueue> {
+    fn open(path: &Path, loss: Option<fn(u64) -> String>) -> io::Result<LogQueue> {
         let (name, path) = (path.display().to_string(), path.to_owned());
-        let open = move || OpenOptions::new().create(true).append(true).mode(mode).open(&path);
+        let open = move || OpenOptions::new().create(true).append(true).mode(0o600).open(&path);
         let sink = Box::new(open()?);
         let queue = LogQueue::spawn(Output {
             name,

@@ -1,0 +1,7 @@
+//! Keeps users' text from becoming code. Each place where text can go has one function.
+
+mod shell;
+mod terminal;
+
+pub use shell::{flag_line, shell_word};
+pub use terminal::{for_terminal, one_line, without_passwords, write_text};
