@@ -30,10 +30,15 @@ pub async fn ask_members(
             match ask(dialer, url, request).await {
                 Ok(cluster) => return Ok(cluster),
                 Err(status) if lacks_permission(&status) => {
-                    return Err(format!(
+                    let why = format!(
                         "{url} is a client port with authentication ({}); name peer URLs in --join",
                         status.message()
-                    ));
+                    );
+                    if urls.last() == Some(url) {
+                        return Err(why);
+                    }
+                    // A later URL may be such a peer URL.
+                    failures.push(why);
                 }
                 Err(status)
                     if matches!(
