@@ -37,18 +37,28 @@ storage:
   # Defaults to the cluster's default StorageClass.
   className: ""
 
-# Each Secret has the keys tls.crt, tls.key and ca.crt. An empty name turns TLS off for that port.
+# closed: Clients need a login, and peers need a certificate. Unless `auth` and `tls.peer` name your
+#         own Secrets, `helm install` generates NAME-root and NAME-peer, and never changes them.
+# open:   Only the Secrets that you name protect the cluster. Without any, every pod can read and
+#         change all data.
+# If empty, a new release is closed, and an installed one stays as it is. Tools that render the chart
+# without access to the Kubernetes API must set it, or name both Secrets.
+access: ""
+
+# Each Secret has the keys tls.crt, tls.key and ca.crt.
 tls:
   client:
+    # If empty, clients connect without TLS.
     secretName: ""
     # Requires client certificates that ca.crt verifies, and uses their common names as user names.
     requireCertificate: true
   peer:
-    # Once authentication is enabled, members can join only with peer TLS.
+    # Replaces the generated Secret NAME-peer.
     secretName: ""
 
 auth:
-  # Secret whose key `password` enables authentication in a new cluster, as the password of root.
+  # Replaces the generated Secret NAME-root. Its key `password` enables authentication in a new or
+  # restored cluster, as the password of root.
   rootSecretName: ""
 
 backup:
@@ -60,6 +70,8 @@ backup:
   keep: 1
   # Secret whose key `backup.key` is a file from `raft-kv backup keygen`. It encrypts the archive.
   keySecretName: ""
+  # Allows an archive without that key. A new archive needs one of the two.
+  unencrypted: false
   # Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Without it, members use the
   # role of their service account or node.
   secretName: ""
@@ -105,11 +117,11 @@ clusterDomain: cluster.local
 
 # Time that a member may take to load or repair its data before it is restarted.
 startupTimeoutSeconds: 1800
-# Time that a rolling update waits between two members. It must exceed the time for which cluster DNS
-# caches a pod's old address, which is commonly up to 30 s.
+# Time between the restart of one member and the stop of the next, in rolling updates and drains. It
+# must exceed the time for which cluster DNS caches a pod's old address, commonly up to 30 s.
 minReadySeconds: 35
 # Time that a terminating pod still serves, while Services stop sending it connections. It needs
-# Kubernetes 1.30. Before 1.34 it is at least minReadySeconds, which those releases ignore.
+# Kubernetes 1.30. A pod serves for at least minReadySeconds, because drains do not wait by themselves.
 preStopSeconds: 5
 
 # Further server flags, each as --flag=value, such as --auto-compaction-retention=1h.

@@ -26,7 +26,7 @@ def install_on_one_node(folder: Path) -> None:
 
 
 def complete_failed_install(folder: Path) -> None:
-    release = Release(folder, "late", NO_PAUSES, "antiAffinity=preferred")
+    release = Release(folder, "late", NO_PAUSES, "antiAffinity=preferred,access=open")
     require_refusal(release.command("install --timeout=3s", "nodeSelector.no=node"), "post-install")
     require_refusal(f"kubectl get configmap {release.name}-founded", "NotFound")
     attempt(release.command("upgrade --timeout=3s", "replicas=4"))
@@ -38,8 +38,9 @@ def complete_failed_install(folder: Path) -> None:
     release.use_tls()
     release.helm("upgrade")
     release.verify(4, replacing=pods)
+    release.lose_volume(3, 4)
     release.uninstall()
-    report("late: a rolling upgrade turned on TLS")
+    report("late: a rolling upgrade turned on TLS with one CA, and a member was then replaced")
 
 
 def reinstall_and_roll_back(folder: Path) -> None:
@@ -60,7 +61,7 @@ def reinstall_and_roll_back(folder: Path) -> None:
         "single: after a rollback, a sole founder that lost its volume founded no second cluster"
     )
 
-    release = Release(folder, "again", NO_PAUSES, "replicas=1")
+    release = Release(folder, "again", NO_PAUSES, "replicas=1,access=open")
     release.helm("install")
     release.verify(1)
     release.uninstall()
@@ -95,12 +96,13 @@ def start_from_snapshot(folder: Path) -> None:
     require("The revision stays at 2" in restored, f"the move has raised the revision: {restored}")
     release.helm("upgrade")
     release.verify(3)
+    require_refusal(f"{binary} --endpoints={release.client_url()} get key000", "user name is empty")
     # Until the Job is gone, its pod keeps the claim from being deleted. This shortens the wait.
     shorten = '[{"op": "replace", "path": "/spec/ttlSecondsAfterFinished", "value": 1}]'
     run(f"kubectl patch job {release.name}-restore --type=json --patch='{shorten}'")
     release.lose_volume(0, 3)
     release.uninstall()
-    report("moved: a cluster started from a snapshot")
+    report("moved: a cluster started from a snapshot, and needs a login")
 
 
 def sign_requests_to_s3(folder: Path) -> None:
@@ -109,6 +111,7 @@ def sign_requests_to_s3(folder: Path) -> None:
     run(f"kubectl create secret generic s3 {keys}")
     url = f"backup.url=s3://bucket/kv?endpoint=http://{GATEWAY}:9000&region=test"
     release = Release(folder, "s3", NO_PAUSES, "replicas=1,backup.secretName=s3", url)
+    release.values.append("backup.unencrypted=true")
     with socket.create_server((GATEWAY, 9000)) as listener:
         listener.settimeout(120)
         release.helm("install")

@@ -14,19 +14,34 @@ OLD_RELEASE = "16f9c655"
 OLD_TAG = "released"
 
 
-def upgrade_from_old_release(folder: Path) -> None:
-    """Keeps the default pauses, because DNS caches the pods' old addresses."""
+def install_old_release(release: Release) -> None:
+    """Installs the chart and the image of 0.4.0. Later commands use today's."""
+    folder = release.folder / f"{release.name}.chart"
+    folder.mkdir()
     run(f"git archive --output={folder}/chart.tar {OLD_RELEASE} {CHART}")
     run(f"tar --extract --file={folder}/chart.tar --directory={folder}")
-    release = Release(folder, "old")
     release.chart = folder / CHART
     run(release.command("install", f"image.tag={OLD_TAG}"))
+    release.chart = CHART
     release.verify(3)
-    writer = release.start_writer()
+
+
+def upgrade_from_old_release(folder: Path) -> None:
+    """Keeps the default pauses, because DNS caches the pods' old addresses."""
+    release = Release(folder, "old")
+    shutil.chown(release.use_archive(), 65532)
+    install_old_release(release)
+    writer = release.start_writer(is_open=True)
     with writer.step("old: the chart and the image were upgraded from 0.4.0"):
         pods = set(release.pods())
         run(f"helm upgrade {release.release} {CHART} --reuse-values --set=image.tag=")
         release.verify(3, replacing=pods)
+    with writer.step("old: it stayed open, replaced a member, and still archives in clear"):
+        release.helm("upgrade")
+        release.lose_volume(1, 3)
+        release.client(f"move-leader {release.members()[f'{release.name}-1']}")
+        release.verify(3)
+        eventually(lambda: release.client("backup verify --backup-url=file:///backup/kv"))
     writer.finish(lambda: release.client("get written --prefix --keys-only"))
     release.uninstall()
 
@@ -83,12 +98,14 @@ def survive_faults(folder: Path) -> None:
     # No upgrade has run yet, so only the hook's ConfigMap keeps pod 0 from founding again.
     with writer.step("faults: pod 0 lost its volume"):
         release.lose_volume(0, 3)
-    with writer.step("faults: one eviction passed, and a second was refused"):
+    with writer.step("faults: all members were evicted, each as soon as the budget allowed it"):
         evict = f"kubectl create --filename=- --raw=/api/v1/namespaces/default/pods/{release.name}"
-        pods = {pod["metadata"]["name"]: uid for uid, pod in release.pods().items()}
+        pods = set(release.pods())
         eventually(lambda: run(f"{evict}-2/eviction", eviction(f"{release.name}-2")))
         require_refusal(f"{evict}-1/eviction", "disruption budget", eviction(f"{release.name}-1"))
-        release.verify(3, replacing={pods[f"{release.name}-2"]})
+        eventually(lambda: run(f"{evict}-1/eviction", eviction(f"{release.name}-1")))
+        eventually(lambda: run(f"{evict}-0/eviction", eviction(f"{release.name}-0")))
+        release.verify(3, replacing=pods)
     with writer.step("faults: an upgrade was refused while a member was down"):
         files = release.files_of(0)
         # A running member has its files open, but the next one cannot open this.
@@ -118,14 +135,13 @@ def eviction(pod: str) -> str:
 def protect_and_restore(folder: Path) -> None:
     release = Release(folder, "secure", NO_PAUSES)
     release.use_tls()
-    archive, key = release.shared_volume(), folder / "backup.key"
+    archive, key = release.use_archive(), folder / "backup.key"
     run(f"{folder}/stripped backup keygen {key}")
     run(f"kubectl create secret generic backup-key --from-file={key}")
+    require_refusal(release.command("install"), "backup.unencrypted=true")
     notes = release.helm(
         "install",
-        f"replicas=1,auth.rootSecretName={release.use_secret('password')}",
-        f"backup.url=file:///backup/kv,backup.claimName={release.name}",
-        "backup.keySecretName=backup-key",
+        "replicas=1,backup.keySecretName=backup-key",
         f"extraVolumes[0].name=jwt,extraVolumes[0].secret.secretName={release.use_secret('key')}",
         "extraVolumeMounts[0].name=jwt,extraVolumeMounts[0].mountPath=/jwt",
         r"extraArgs[0]=--auth-token=jwt\,priv-key=/jwt/key\,sign-method=HS256",
@@ -183,19 +199,3 @@ def wait_for_backup(release: Release) -> str:
 
     eventually(check)
     return f"restore.history={status['history']},restore.toRevision={status['revision']}"
-
-
-def join_with_users_and_without_tls(folder: Path) -> None:
-    release = Release(folder, "users", NO_PAUSES)
-    release.helm("install", f"auth.rootSecretName={release.use_secret('password')}")
-    release.verify(3)
-    release.delete_pods(1, with_volumes=True)
-    release.wait_for_log(1, "--join needs a peer certificate")
-    pod = f"{release.name}-1"
-    release.client(f"member remove {pod}")
-    release.client(
-        f"member add {pod} --peer-urls=http://{pod}.{release.name}-members.{DOMAIN}:2380"
-    )
-    release.verify(3)
-    release.uninstall()
-    report("users: without peer TLS, a member joined only after `member add`")

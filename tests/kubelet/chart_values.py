@@ -9,11 +9,16 @@ from checks import require
 from commands import report, require_refusal, run
 from images import CHART
 
-IMAGE = "image.repository=raft-kv"
-ARCHIVE = "backup.url=file:///backup/kv,backup.claimName=archive"
+# Without the Kubernetes API, the chart renders only if the values say whether it is closed.
+IMAGE = "image.repository=raft-kv,access=closed"
+ARCHIVE = "backup.url=file:///backup/kv,backup.claimName=archive,backup.unencrypted=true"
 # Invalid values, and a part of the message that refuses them.
 INVALID = {
     "image.repository=": "repository",
+    "access=": "set the value `access`",
+    "access=,auth.rootSecretName=root": "set the value `access`",
+    "access=,tls.peer.secretName=peer": "set the value `access`",
+    "access=public": "closed",
     "replicas=0": "replicas",
     "replicas=three": "replicas",
     "replicaCount=3": "replicaCount",
@@ -25,6 +30,7 @@ INVALID = {
     "backup.url=file:///backup/kv": "backup.claimName need each other",
     "backup.secretName=keys": "set backup.url",
     "backup.retention=7": "retention",
+    "backup.url=s3://bucket/kv": "backup.unencrypted=true",
     "backup.keep=0": "keep",
     "backup.keySecretName=key": "set backup.url",
     "restore.enabled=true": "set backup.url",
@@ -61,6 +67,7 @@ OPTIONAL = (
 def check_values(folder: Path) -> None:
     lint_and_refuse()
     render_for_each_release()
+    render_without_credentials()
     render_as_subchart(folder)
     validate_optional_values(folder)
     report(f"helm lint passes, {len(INVALID)} invalid values are refused, and the others accepted")
@@ -78,10 +85,12 @@ def lint_and_refuse() -> None:
         template("kv", IMAGE) + " --is-upgrade",
     ):
         require("ETCD_INITIAL_CLUSTER" not in run(command), f"{command} can found a cluster")
+    # A release of 0.4.0 may archive in clear, so its members decide.
+    run(template("kv", "access=open,backup.url=s3://bucket/kv"))
     # `helm upgrade --reuse-values` lacks the values that the installed chart did not have.
     for values in (ARCHIVE, f"{ARCHIVE},backup.keep=null,backup.keySecretName=null"):
         objects = run(template("kv", values))
-        for name in ("backup-keep", "backup-key"):
+        for name in ("backup-keep", "backup-key", "backup-unencrypted"):
             require(name not in objects, f"{values} gave {name}, which older images lack")
 
 
@@ -89,11 +98,23 @@ def render_for_each_release() -> None:
     """Checks the pause before a member stops, which depends on the release of Kubernetes."""
     # The nulls stand for `helm upgrade --reuse-values` from a chart without these values.
     for values in (IMAGE, "minReadySeconds=null,preStopSeconds=null"):
-        for version, pause in {"1.29.0": [], "1.30.2-gke.1": ["35"], "1.34.0": ["5"]}.items():
+        for version, pause in {"1.29.0": [], "1.30.2-gke.1": ["35"], "1.34.0": ["35"]}.items():
             objects = run(template("kv", values) + f" --kube-version={version}")
             found = re.findall(r"sleep: {seconds: (\d+)}", objects)
             require(found == pause, f"{version} with {values} pauses for {found}, not {pause}")
             require("minReadySeconds: 35" in objects, f"{values} gave no minReadySeconds")
+
+
+def render_without_credentials() -> None:
+    """Argo CD applies each rendering, so a random value in it would replace a credential."""
+    own = "access=,auth.rootSecretName=root,tls.peer.secretName=peer"
+    for values in ("access=closed", "access=open", own):
+        objects = run(template("kv", values))
+        require(objects == run(template("kv", values)), f"two renderings of {values} differ")
+        require("kind: Secret" not in objects, f"{values} gave a Secret")
+        for setting in ("ETCD_ROOT_PASSWORD", "--peer-trusted-ca-file"):
+            is_expected = values != "access=open"
+            require((setting in objects) == is_expected, f"{values} has the wrong {setting}")
 
 
 def render_as_subchart(folder: Path) -> None:
@@ -103,7 +124,7 @@ def render_as_subchart(folder: Path) -> None:
     chart = {"apiVersion": "v2", "name": "app", "version": "1.0.0", "dependencies": [dependency]}
     (parent / "Chart.yaml").write_text(json.dumps(chart))
     for enabled in ("true", "false"):
-        values = f"--set=raft-kv.{IMAGE},raft-kv.enabled={enabled}"
+        values = f"--set=raft-kv.{IMAGE.replace(',', ',raft-kv.')},raft-kv.enabled={enabled}"
         has_members = "kind: StatefulSet" in run(f"helm template app {parent} {values}")
         require(has_members == (enabled == "true"), f"the subchart ignores enabled={enabled}")
 

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import chart_access
 import chart_install
 import chart_life
 import chart_values
@@ -23,13 +24,17 @@ from sandbox import confine
 # Each has its own release. They run side by side, because they mostly wait for probes and DNS.
 RELEASES: list[Callable[[Path], None]] = [
     chart_life.protect_and_restore,
+    chart_access.check_defaults,
     chart_life.survive_faults,
     chart_life.upgrade_from_old_release,
     chart_life.scale,
     chart_install.complete_failed_install,
     chart_install.reinstall_and_roll_back,
     chart_install.start_from_snapshot,
-    chart_life.join_with_users_and_without_tls,
+    chart_access.close_old_release,
+    chart_access.replace_member_with_client_tls_only,
+    chart_access.join_with_users_and_without_tls,
+    chart_access.sync_rendered_chart,
     chart_install.sign_requests_to_s3,
     chart_values.check_values,
 ]

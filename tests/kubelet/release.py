@@ -3,6 +3,7 @@
 import base64
 import json
 import secrets
+import urllib.error
 import urllib.request
 from pathlib import Path
 from typing import Any
@@ -56,18 +57,24 @@ class Release:
             f"--member=peer={members},{self.name}-join.{DOMAIN}"
         )
         for port in ("client", "peer"):
+            secret = f"{self.release}-{port}"
             run(
-                f"kubectl create secret generic {self.name}-{port} --from-file={folder}/ca.crt "
+                f"kubectl create secret generic {secret} --from-file={folder}/ca.crt "
                 f"--from-file=tls.crt={folder}/member-{port}.crt "
                 f"--from-file=tls.key={folder}/member-{port}.key"
             )
-            self.values.append(f"tls.{port}.secretName={self.name}-{port}")
+            self.values.append(f"tls.{port}.secretName={secret}")
 
     def use_secret(self, key: str) -> str:
         """Creates a Secret with a random value, and returns its name."""
         literal = f"--from-literal={key}={secrets.token_hex(32)}"
         run(f"kubectl create secret generic {self.name}-{key} {literal}")
         return f"{self.name}-{key}"
+
+    def use_archive(self) -> Path:
+        """Sets the values for a backup on a shared volume, and returns that volume's folder."""
+        self.values.append(f"backup.url=file:///backup/kv,backup.claimName={self.name}")
+        return self.shared_volume()
 
     def exec_command(self, arguments: str, ordinal: int = 0) -> str:
         return f"kubectl exec {self.name}-{ordinal} -- raft-kv {arguments}"
@@ -136,13 +143,34 @@ class Release:
             self.wait_for_log(ordinal, "cannot join the cluster")
             require("with an empty log" not in self.log(ordinal), f"{self.name} was founded again")
 
-    def start_writer(self) -> Writer:
-        """Writes through the Service, each time on a new connection."""
-        url = f"http://{get(f'service {self.name}')['spec']['clusterIP']}:2379/v3/kv/put"
+    def generated(self, suffix: str) -> dict[str, str]:
+        """Returns the content of the generated Secret `root` or `peer`."""
+        data = get(f"secret {self.name}-{suffix}")["data"]
+        return {key: base64.b64decode(value).decode() for key, value in data.items()}
+
+    def client_url(self) -> str:
+        return f"http://{get(f'service {self.name}')['spec']['clusterIP']}:2379"
+
+    def start_writer(self, is_open: bool = False) -> Writer:
+        """Writes through the Service, each time on a new connection. Logs in unless `is_open`."""
+        url, headers = self.client_url(), {}
+
+        def post(path: str, body: dict[str, str]) -> Any:
+            request = urllib.request.Request(f"{url}/v3/{path}", json.dumps(body).encode(), headers)
+            with urllib.request.urlopen(request, timeout=10) as response:
+                return json.load(response)
 
         def put(name: str) -> None:
-            body = json.dumps({"key": base64.b64encode(name.encode()).decode()})
-            urllib.request.urlopen(url, body.encode(), timeout=10).close()
+            body = {"key": base64.b64encode(name.encode()).decode()}
+            try:
+                post("kv/put", body)
+            except urllib.error.HTTPError as error:
+                if is_open or error.code not in (400, 401):
+                    raise
+                headers.clear()
+                login = {"name": "root", "password": self.generated("root")["password"]}
+                headers["Authorization"] = post("auth/authenticate", login)["token"]
+                post("kv/put", body)
 
         return Writer(put, 0.2)
 

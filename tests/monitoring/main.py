@@ -53,7 +53,7 @@ def check_files() -> None:
 
 
 def check_chart() -> None:
-    values = "image.repository=raft-kv"
+    values = "image.repository=raft-kv,access=closed"
     render = ("helm", "template", "kv", CHART, "--namespace=store")
     assert "monitoring.coreos.com" not in run(*render, f"--set={values}"), (
         "monitoring is on by default"

@@ -50,6 +50,25 @@
 {{- end }}
 {{- end }}
 
+{{/* Refuses a new archive that is neither encrypted nor explicitly plain, before any member does. */}}
+{{- define "raft-kv.checkArchive" -}}
+{{- $backup := .Values.backup }}
+{{- $isChosen := or $backup.keySecretName $backup.unencrypted (regexMatch "--backup-(key-file|unencrypted)" (toJson .Values.extraArgs)) }}
+{{- if and $backup.url (not $isChosen) (not .Values.restore.enabled) }}
+  {{- /* Without `lookup`, other values may be those of a release that already archives in clear. */}}
+  {{- $isNew := eq (toString .Values.access) "closed" }}
+  {{- if include "raft-kv.seesCluster" . }}
+    {{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "raft-kv.name" .) }}
+    {{- $members := dig "spec" "template" dict $set | toJson }}
+    {{- $wasPlain := and (contains "--backup-url=" $members) (not (contains "--backup-key-file=" $members)) }}
+    {{- $isNew = ternary (not (include "raft-kv.existingClaims" .)) (not $wasPlain) (empty $set) }}
+  {{- end }}
+  {{- if $isNew }}
+    {{- fail "backup.url would upload all values and password hashes in clear. Set backup.keySecretName to a Secret with a key from `raft-kv backup keygen`, as docs/helm.md shows, or set backup.unencrypted=true" }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
 {{/* Refuses an install that contradicts the remains of an earlier release. */}}
 {{- define "raft-kv.checkInstall" -}}
 {{- $name := include "raft-kv.name" . }}
@@ -67,6 +86,7 @@
 {{- if .Values.restore.enabled }}
   {{- fail "only `helm install` can restore; set restore.enabled=false" }}
 {{- end }}
+{{- include "raft-kv.checkPeerSecret" . }}
 {{- $name := include "raft-kv.name" . }}
 {{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- $replicas := int .Values.replicas }}

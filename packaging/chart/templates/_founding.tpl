@@ -29,6 +29,20 @@ So a cluster is founded only if both allow it. Like the volumes, NAME-founded ou
 {{- end }}
 {{- end }}
 
+{{/*
+Non-empty if a new member can join only at the client port, with the pod's client certificate: peers
+have no certificate, and the peer port refuses a caller whom the client port would refuse.
+*/}}
+{{- define "raft-kv.joinsAsClient" -}}
+{{- $client := .Values.tls.client }}
+{{- if and $client.secretName $client.requireCertificate (not (include "raft-kv.peerSecret" .)) (not (include "raft-kv.rootSecret" .)) }}true{{ end }}
+{{- end }}
+
+{{/* The value of ETCD_JOIN. The peer port always admits a member that an administrator has added. */}}
+{{- define "raft-kv.joinAddresses" -}}
+{{ if include "raft-kv.joinsAsClient" . }}https://{{ include "raft-kv.clientHost" . }}:2379,{{ end }}{{ include "raft-kv.joinHost" . }}:2380
+{{- end }}
+
 {{/* The names of the members' existing PersistentVolumeClaims, each followed by a space. */}}
 {{- define "raft-kv.existingClaims" -}}
 {{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items }}

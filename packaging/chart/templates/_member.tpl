@@ -7,13 +7,17 @@
 {{- define "raft-kv.memberPod" -}}
 {{- $name := include "raft-kv.name" . }}
 {{- $tls := .Values.tls }}
+{{- $tlsSecrets := dict "client" $tls.client.secretName "peer" (include "raft-kv.peerSecret" .) }}
+{{- $rootSecret := include "raft-kv.rootSecret" . }}
 {{- $preStop := int (ternary .Values.preStopSeconds 5 (hasKey .Values "preStopSeconds")) }}
+{{- /*
+Disruption budgets ignore minReadySeconds, and so does this StatefulSet before Kubernetes 1.34. The
+next member therefore waits itself until DNS has the address of the one that restarted before it.
+*/}}
+{{- $preStop = max $preStop (include "raft-kv.minReadySeconds" . | int) }}
 {{- if semverCompare "<1.30.0-0" .Capabilities.KubeVersion.Version }}
   {{- /* These releases lack the sleep action, and the image has no program for it. */}}
   {{- $preStop = 0 }}
-{{- else if semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version }}
-  {{- /* These ignore minReadySeconds with the policy Parallel, so the next member waits itself. */}}
-  {{- $preStop = max $preStop (include "raft-kv.minReadySeconds" . | int) }}
 {{- end }}
 metadata:
   labels: {{- include "raft-kv.memberLabels" . | nindent 4 }}
@@ -63,7 +67,7 @@ spec:
         - --client-cert-auth
         {{- end }}
         {{- end }}
-        {{- if $tls.peer.secretName }}
+        {{- if $tlsSecrets.peer }}
         - --peer-cert-file=/tls/peer/tls.crt
         - --peer-key-file=/tls/peer/tls.key
         - --peer-trusted-ca-file=/tls/peer/ca.crt
@@ -71,6 +75,12 @@ spec:
         # source addresses are not checked, because DNS lags behind a pod's new address.
         - --peer-cert-allowed-hostname={{ include "raft-kv.joinHost" . }}
         - --peer-skip-client-san-verification
+        {{- else if include "raft-kv.joinsAsClient" . }}
+        # The peer port stays plain. These flags are for the call with which a member joins.
+        - --peer-cert-file=/tls/client/tls.crt
+        - --peer-key-file=/tls/client/tls.key
+        - --peer-trusted-ca-file=/tls/client/ca.crt
+        - --peer-cert-allowed-hostname={{ include "raft-kv.clientHost" . }}
         {{- end }}
         {{- if .Values.backup.url }}
         - {{ printf "--backup-url=%s" .Values.backup.url | quote }}
@@ -95,7 +105,7 @@ spec:
         - name: POD_NAME
           valueFrom:
             fieldRef: {fieldPath: metadata.name}
-        {{- with dig "auth" "rootSecretName" "" .Values.AsMap }}
+        {{- with $rootSecret }}
         - name: ETCD_ROOT_PASSWORD
           valueFrom:
             secretKeyRef: {name: {{ quote . }}, key: password}
@@ -103,9 +113,13 @@ spec:
         - name: ALLOW_NONE_AUTHENTICATION
           value: "no"
         {{- end }}
+        {{- /* Not a flag, because older images would refuse that. */}}
+        {{- if and .Values.backup.url .Values.backup.unencrypted (not .Values.backup.keySecretName) }}
+        - {name: ETCD_BACKUP_UNENCRYPTED, value: "true"}
+        {{- end }}
         {{- /* For `kubectl exec`. A variable in `extraEnv` replaces its default. */}}
         {{- $defaults := dict }}
-        {{- if dig "auth" "rootSecretName" "" .Values.AsMap }}
+        {{- if $rootSecret }}
           {{- $_ := set $defaults "ETCDCTL_USER" "root:$(ETCD_ROOT_PASSWORD)" }}
         {{- end }}
         {{- if $tls.client.secretName }}
@@ -154,7 +168,7 @@ spec:
       volumeMounts:
         - {name: data, mountPath: /var/lib/raft-kv}
         {{- range $port := list "client" "peer" }}
-        {{- if (get $tls $port).secretName }}
+        {{- if get $tlsSecrets $port }}
         - {name: {{ $port }}-tls, mountPath: /tls/{{ $port }}, readOnly: true}
         {{- end }}
         {{- end }}
@@ -167,10 +181,10 @@ spec:
         {{- with .Values.extraVolumeMounts }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-  {{- if or $tls.client.secretName $tls.peer.secretName .Values.backup.claimName .Values.backup.keySecretName .Values.extraVolumes }}
+  {{- if or $tlsSecrets.client $tlsSecrets.peer .Values.backup.claimName .Values.backup.keySecretName .Values.extraVolumes }}
   volumes:
     {{- range $port := list "client" "peer" }}
-    {{- with (get $tls $port).secretName }}
+    {{- with get $tlsSecrets $port }}
     - name: {{ $port }}-tls
       secret: {secretName: {{ quote . }}, defaultMode: 0440}
     {{- end }}

@@ -28,6 +28,10 @@ app.kubernetes.io/component: member
 {{ include "raft-kv.name" . }}-members.{{ include "raft-kv.serviceDomain" . }}
 {{- end }}
 
+{{- define "raft-kv.clientHost" -}}
+{{ include "raft-kv.name" . }}.{{ include "raft-kv.serviceDomain" . }}
+{{- end }}
+
 {{/* The host name that resolves to the ready members. */}}
 {{- define "raft-kv.joinHost" -}}
 {{ include "raft-kv.name" . }}-join.{{ include "raft-kv.serviceDomain" . }}
@@ -38,7 +42,7 @@ app.kubernetes.io/component: member
 {{- end }}
 
 {{- define "raft-kv.peerScheme" -}}
-{{ if .Values.tls.peer.secretName }}https{{ else }}http{{ end }}
+{{ if include "raft-kv.peerSecret" . }}https{{ else }}http{{ end }}
 {{- end }}
 
 {{/* Takes a list of the root context and a pod's name. */}}

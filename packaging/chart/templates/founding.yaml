@@ -10,7 +10,7 @@ data:
   {{- if $founders }}
   ETCD_INITIAL_CLUSTER: {{ quote $founders }}
   {{- else }}
-  ETCD_JOIN: {{ include "raft-kv.joinHost" . }}:2380
+  ETCD_JOIN: {{ include "raft-kv.joinAddresses" . }}
   {{- end }}
 {{- if $founders }}
 ---
@@ -41,7 +41,7 @@ spec:
             - --endpoints={{ include "raft-kv.peerScheme" . }}://{{ include "raft-kv.joinHost" . }}:2380
             - --dial-timeout=5m
             - --command-timeout=5m
-            {{- if .Values.tls.peer.secretName }}
+            {{- if include "raft-kv.peerSecret" . }}
             - --cacert=/tls/peer/ca.crt
             - --cert=/tls/peer/tls.crt
             - --key=/tls/peer/tls.key
@@ -49,7 +49,7 @@ spec:
           resources:
             requests: {cpu: 10m, memory: 64Mi}
             limits: {cpu: 500m, memory: 64Mi}
-      {{- with .Values.tls.peer.secretName }}
+      {{- with include "raft-kv.peerSecret" . }}
           volumeMounts:
             - {name: peer-tls, mountPath: /tls/peer, readOnly: true}
       volumes:
@@ -69,5 +69,5 @@ metadata:
     # After the Job that waits or restores.
     helm.sh/hook-weight: "1"
 data:
-  ETCD_JOIN: {{ include "raft-kv.joinHost" . }}:2380
+  ETCD_JOIN: {{ include "raft-kv.joinAddresses" . }}
 {{- end }}

@@ -1,4 +1,5 @@
 {{- include "raft-kv.checkValues" . }}
+{{- include "raft-kv.checkArchive" . }}
 {{- include (ternary "raft-kv.checkInstall" "raft-kv.checkUpgrade" .Release.IsInstall) . }}
 {{- $name := include "raft-kv.name" . }}
 apiVersion: apps/v1
@@ -9,6 +10,8 @@ metadata:
   annotations:
     # Tells the next upgrade whether it restarts the members.
     raft-kv/pod-checksum: {{ include "raft-kv.memberPod" . | sha256sum | quote }}
+    # Keeps the release closed or open in an upgrade whose values do not say.
+    raft-kv/access: {{ include "raft-kv.access" . }}
 spec:
   replicas: {{ if .Values.restore.enabled }}0{{ else }}{{ int .Values.replicas }}{{ end }}
   serviceName: {{ $name }}-members
