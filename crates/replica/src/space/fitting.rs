@@ -10,8 +10,11 @@ use store::{Address, ChangeKind, ChangeSize, Footprint, Revision, View};
 
 /// The age below which no history is discarded, because watchers and paged lists still read it.
 const AGE_MIN: Duration = Duration::from_secs(10);
-/// The time between two samples of the revision.
-const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
+/// The age from which the history of a delete no longer keeps NOSPACE active. An operator has this
+/// long to undo a mistake, and a cluster without an operator accepts puts again afterwards.
+const UNDO_AGE: Duration = Duration::from_secs(3600);
+/// The revision is sampled this often within each of these ages.
+const SAMPLES: u32 = 40;
 /// The changes that one tick reads, which takes a few milliseconds.
 const TICK_CHANGES_MAX: usize = 16 << 10;
 
@@ -109,13 +112,35 @@ impl Stretch {
     }
 }
 
+/// Revisions with the times at which the store had them, oldest first. At most the first one is
+/// `SECONDS` old.
+#[derive(Debug, Default)]
+struct Samples<const SECONDS: u64>(VecDeque<(Duration, i64)>);
+
+impl<const SECONDS: u64> Samples<SECONDS> {
+    const AGE: Duration = Duration::from_secs(SECONDS);
+
+    fn note(&mut self, now: Duration, revision: i64) {
+        if self.0.back().is_none_or(|(at, _)| now >= *at + Self::AGE / SAMPLES) {
+            self.0.push_back((now, revision));
+        }
+        while self.0.get(1).is_some_and(|(at, _)| now >= *at + Self::AGE) {
+            self.0.pop_front();
+        }
+    }
+
+    /// Returns the newest revision that is known to be `SECONDS` old.
+    fn old(&self, now: Duration) -> Option<i64> {
+        self.0.front().filter(|(at, _)| now >= *at + Self::AGE).map(|(_, revision)| *revision)
+    }
+}
+
 /// A member's knowledge of the history. Every member samples the revision, so that a new leader
 /// knows the ages. Only the leader of a store that is half full reads the changes.
 #[derive(Debug, Default)]
 pub(super) struct Fitting {
-    /// Revisions with the times at which the store had them, oldest first. At most the first one is
-    /// [`AGE_MIN`] old.
-    samples: VecDeque<(Duration, i64)>,
+    recent: Samples<{ AGE_MIN.as_secs() }>,
+    undoable: Samples<{ UNDO_AGE.as_secs() }>,
     /// The uncompacted history before `next`, oldest first.
     stretches: VecDeque<Stretch>,
     /// The next change to read.
@@ -126,15 +151,11 @@ impl Fitting {
     /// Notes the store's revision at the time `now` since the start.
     pub(super) fn note(&mut self, now: Duration, revision: i64) {
         // A standby has discarded its copy.
-        if self.samples.back().is_some_and(|(_, last)| revision < *last) {
+        if self.recent.0.back().is_some_and(|(_, last)| revision < *last) {
             *self = Fitting::default();
         }
-        if self.samples.back().is_none_or(|(at, _)| now >= *at + SAMPLE_INTERVAL) {
-            self.samples.push_back((now, revision));
-        }
-        while self.samples.get(1).is_some_and(|(at, _)| now >= *at + AGE_MIN) {
-            self.samples.pop_front();
-        }
+        self.recent.note(now, revision);
+        self.undoable.note(now, revision);
     }
 
     /// Forgets the changes that were read, because the member does not decide now.
@@ -152,10 +173,12 @@ impl Fitting {
         if !self.read(view, pressure) {
             return None;
         }
-        let (_, old) = *self.samples.front().filter(|(at, _)| now >= *at + AGE_MIN)?;
+        let old = self.recent.old(now)?;
         let target = |of: Dimension| {
             let is_alarmed = pressure.is_alarmed && pressure.thousandths(of) == fullest;
-            self.target_for(of, Pressure { is_alarmed, ..pressure }, view.compacted()..=old)
+            let settled = self.undoable.old(now).filter(|_| is_alarmed).unwrap_or(0);
+            let pressure = Pressure { is_alarmed, ..pressure };
+            self.target_for(of, pressure, view.compacted()..=old, settled)
         };
         DIMENSIONS.into_iter().filter_map(target).max()
     }
@@ -184,17 +207,19 @@ impl Fitting {
     }
 
     /// Decides for one quota, among the revisions from the compacted one to the last old one.
+    /// Deletes up to the revision `settled` keep no history.
     fn target_for(
         &self,
         of: Dimension,
         pressure: Pressure,
         old: RangeInclusive<i64>,
+        settled: i64,
     ) -> Option<i64> {
         let (used, part) = (of(pressure.used), |thousandths| pressure.part(of, thousandths));
         if used <= part(HIGH) && !pressure.is_alarmed {
             return None;
         }
-        let (end, tombstones) = self.last_deletes(of, pressure);
+        let (end, tombstones) = self.last_deletes(of, pressure, settled);
         if used.saturating_sub(tombstones) <= part(HIGH) && !pressure.is_alarmed {
             return None;
         }
@@ -216,7 +241,7 @@ impl Fitting {
     ///
     /// Puts that bring deleted keys back do not count, because `undelete` makes those, and may need the
     /// same history for further keys. They do once they are deleted again, or have filled the store.
-    fn last_deletes(&self, of: Dimension, pressure: Pressure) -> (usize, u64) {
+    fn last_deletes(&self, of: Dimension, pressure: Pressure, settled: i64) -> (usize, u64) {
         let (mut end, mut tombstones) = (self.stretches.len(), 0);
         let (mut put, mut deleted) = (0, if pressure.is_alarmed { u64::MAX } else { 0 });
         for (index, stretch) in self.stretches.iter().enumerate().rev() {
@@ -227,7 +252,7 @@ impl Fitting {
             if put >= pressure.part(of, LAST_PUTS) {
                 break;
             }
-            if stretch.may_be_undone(of, pressure) {
+            if stretch.last > settled && stretch.may_be_undone(of, pressure) {
                 end = index;
             }
         }

@@ -275,7 +275,6 @@ impl Running {
         tasks::spawn_on(self.control.handle(), report_missing_members(Arc::clone(&self.service)));
         tasks::spawn_on(self.control.handle(), health::log_changes(Arc::clone(&self.service)));
         tasks::spawn_on(self.control.handle(), space::warn_early(Arc::clone(&self.service)));
-        tasks::spawn_on(self.control.handle(), space::note_fitting(Arc::clone(&self.service)));
         let urls: Vec<String> =
             self.service.config.listen_client_urls.iter().map(Url::to_string).collect();
         let config = &self.service.config;

@@ -155,49 +155,52 @@ pub fn note_disk(before: DiskLevel, now: DiskLevel) {
 /// Returns the history that the store has, in revisions and in seconds, if this member has
 /// compacted the rest because it filled the store.
 pub fn fitting_history(state: &ReadState) -> Option<(i64, u64)> {
+    if !state.has_fitted_history {
+        return None;
+    }
     let (view, times) = (&state.view, &state.cluster.times);
     let second_of = |revision: i64| times.second_of(Revision(revision)).map(|it| it.0);
     let last = times.iter().next_back().map(|it| it.second);
     let seconds = last.zip(second_of(view.compacted())).map(|it| it.0.saturating_sub(it.1));
-    state.has_fitted_history.then(|| (view.revision().0 - view.compacted(), seconds.unwrap_or(0)))
+    Some((view.revision().0 - view.compacted(), seconds.unwrap_or(0)))
 }
 
-/// Logs the compactions for the sake of the quota, at most one a minute.
-pub async fn note_fitting(member: Arc<Shared>) {
-    let mut logged = 0;
-    loop {
-        tokio::time::sleep(SPACE_INTERVAL).await;
-        let state = member.published.load_full();
-        let (revision, fitting) = (state.view.compacted(), fitting_history(&state));
-        drop(state);
-        let Some((revisions, seconds)) = fitting.filter(|_| revision != logged) else { continue };
-        let period = format_duration(Duration::from_secs(seconds));
-        if member.config.sizes.space.retention.is_some() {
-            warn!(
-                revision,
-                revisions,
-                period,
-                "compacted the oldest history, because --auto-compaction-retention does not fit \
-                 into the quota; only this much fits. Raise the quota to keep more"
-            );
-        } else {
-            info!(
-                revision,
-                revisions, period, "compacted the oldest history; this much fits into the quota"
-            );
-        }
-        logged = revision;
-        tokio::time::sleep(FITTING_LOG_INTERVAL).await;
+/// Logs the last compaction, if it was for the sake of the quota. Returns whether it was.
+fn note_fitting(member: &Shared, state: &ReadState) -> bool {
+    let Some((revisions, seconds)) = fitting_history(state) else { return false };
+    let (revision, period) =
+        (state.view.compacted(), format_duration(Duration::from_secs(seconds)));
+    if member.config.sizes.space.retention.is_some() {
+        warn!(
+            revision,
+            revisions,
+            period,
+            "compacted the oldest history, because --auto-compaction-retention does not fit into \
+             the quota; only this much fits. Raise the quota to keep more"
+        );
+    } else {
+        info!(
+            revision,
+            revisions, period, "compacted the oldest history; this much fits into the quota"
+        );
     }
+    true
 }
 
 /// Warns when the store nears its quota or the disk is low, and again each hour while that lasts.
+/// Logs the compactions for the sake of the quota, at most one a minute.
 pub async fn warn_early(member: Arc<Shared>) {
-    let (mut store_warned, mut disk_warned) = (None, None);
+    let (mut store_warned, mut disk_warned, mut fitted) = (None, None, None);
     let is_due =
         |warned: Option<Instant>| warned.is_none_or(|at| at.elapsed() >= QUOTA_WARNING_INTERVAL);
     loop {
         let published = member.published.load_full();
+        let compacted = published.view.compacted();
+        let is_new =
+            |(it, at): (i64, Instant)| it != compacted && at.elapsed() >= FITTING_LOG_INTERVAL;
+        if fitted.is_none_or(is_new) && note_fitting(&member, &published) {
+            fitted = Some((compacted, Instant::now()));
+        }
         let quota = member.setup.quota_for(&published.view);
         if matches!(published.disk, DiskLevel::Low | DiskLevel::Short) && is_due(disk_warned) {
             disk_warned = Some(Instant::now());

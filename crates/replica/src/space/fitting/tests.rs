@@ -231,3 +231,18 @@ fn expired_keys_are_compacted_only_to_end_an_alarm() {
     case.is_alarmed = true;
     assert_eq!(case.fit(), Some(0));
 }
+
+#[test]
+fn deletes_keep_an_alarm_active_for_an_hour_and_are_kept_for_ever_without_one() {
+    for (is_alarmed, expected) in [(true, Some(60)), (false, None)] {
+        let (mut case, mut fitting) = (Case { is_alarmed, ..Case::new() }, Fitting::default());
+        case.add_keys("job", 95);
+        case.delete("job");
+        let minute = (0..200).find(|minute| {
+            let now = Duration::from_secs(60 * minute);
+            fitting.note(now, case.store.revision().0);
+            fitting.target(now, case.store.as_view(), case.pressure()).is_some()
+        });
+        assert_eq!(minute, expected);
+    }
+}
