@@ -4,10 +4,12 @@ use std::fs;
 
 use crate::support::archive::{Archive, until_archived};
 use crate::support::block_on;
-use crate::support::cluster::{Cluster, Member, wait_until_member_serves};
+use crate::support::cluster::{Cluster, Kind, Member, wait_until_member_serves};
 use crate::support::command::{BINARY, Run as _, assert_prints, isolated, raft_kv, revision, run};
 use crate::support::kv::status;
 use crate::support::members::{has_key, with_key};
+use crate::support::site::Site;
+use crate::support::store::until;
 
 const BILLION: i64 = 1_000_000_000;
 
@@ -155,5 +157,31 @@ fn new_cluster_raises_the_revision_if_it_drops_voters() {
             recover(recovered, "");
             assert_eq!(revision_at_start(recovered).await, before + time * BILLION);
         }
+    });
+}
+
+#[test]
+fn restore_beside_an_idle_member_passes_its_failover() {
+    block_on(async {
+        let mut source = Site::source(Kind::RaftKv, 1, None).await;
+        let file = source.path("earlier.db");
+        source.succeeds(&format!("snapshot save {file}")).await;
+        let mut standby = source.start_follower(1, &[]).await;
+        source.kill();
+        standby.succeeds("follow promote --source-lost --yes").await;
+        let raised = crate::support::site::put(&standby.client("root"), "key", "value").await;
+        let old = standby.cluster.members[0].files_dir();
+        let disk = wal::FileDisk::open_read_only(&old).unwrap();
+        until("a checkpoint has the failover", async || {
+            replica::served_revision(&disk) > Some(BILLION)
+        })
+        .await;
+        standby.kill();
+
+        let new = standby.cluster.members[0].data_dir().with_file_name("restored");
+        let output = raft_kv("snapshot restore --data-dir").arg(new).arg(file).run();
+        let printed = String::from_utf8_lossy(&output.stderr);
+        let after = printed.split_once("The revision is now ").expect(&printed).1;
+        assert!(after.split_once(',').unwrap().0.parse::<i64>().unwrap() > raised, "{printed}");
     });
 }
