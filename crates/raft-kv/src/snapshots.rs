@@ -144,9 +144,16 @@ pub fn read_dataset(
         level,
         revoked,
         standbys,
+        may_lack_settings,
         missing_leases,
         ..
     } = load(file, check, scratch)?;
+    if may_lack_settings {
+        cli::print_error(
+            "Warning: release 0.4.0 and earlier ones saved no prefix quotas, rates or revocations \
+             in a snapshot. If the cluster had any, set them again.",
+        );
+    }
     if let Some(first) = missing_leases.first() {
         cli::print_error(format_args!(
             "Warning: keys are attached to {} leases that the snapshot lacks, such as {:016x}. As \

@@ -5,6 +5,7 @@ use crate::error::Error;
 use crate::file::{self, HashCheck, Source};
 use crate::metadata::{EtcdState, Metadata};
 use crate::schema::{self, Bucket};
+use prost::Message as _;
 use prost::bytes::Bytes;
 use replica::{Ancestry, Auth, FeatureLevel};
 use std::collections::BTreeSet;
@@ -29,6 +30,8 @@ pub struct Contents {
     pub revoked: Arc<BTreeSet<Bytes>>,
     /// The clusters that followed the source.
     pub standbys: Vec<KnownStandby>,
+    /// Whether the file may be from a release that saved no quotas, rates, revocations or standbys.
+    pub may_lack_settings: bool,
     /// See [`Imported::missing_leases`].
     pub missing_leases: Vec<LeaseId>,
     /// The member that has written the file, which only a takeover needs.
@@ -79,6 +82,8 @@ pub fn load(
     let (generation, ancestry, settings) =
         if is_of_etcd { Default::default() } else { (generation, ancestry, settings) };
     let level = level.filter(|_| !is_of_etcd).unwrap_or(FeatureLevel::FIRST);
+    let may_lack_settings =
+        !is_of_etcd && level < FeatureLevel::SAFE_DEFAULTS && settings.encoded_len() == 0;
     settings.set_limits(&mut store, &mut auth)?;
     let (revoked, standbys) = (Arc::new(settings.revoked.into_iter().collect()), settings.standbys);
     Ok(Contents {
@@ -89,6 +94,7 @@ pub fn load(
         level,
         revoked,
         standbys,
+        may_lack_settings,
         missing_leases,
         etcd,
     })

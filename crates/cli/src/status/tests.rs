@@ -61,6 +61,7 @@ fn standby_is_a_problem_once_no_member_has_had_its_report_for_a_minute() {
     assert!(screen.contains("a primary; the standby b0 last reported 60 s ago"), "{screen}");
     let screen =
         assert_finds(&["standby_silent"], |it| list_standby(it, &[900_000, 60_001, 900_000]));
+    assert!(screen.contains("the standby at http://b1 has not followed"), "{screen}");
     assert!(screen.contains("follow stop http://b1"), "{screen}");
     assert_finds(&[], |it| list_standby(it, &[900_000, 900_000]));
 }

@@ -335,6 +335,35 @@ fn save_takes_a_current_member_or_keeps_the_old_file() {
 }
 
 #[test]
+fn save_fails_if_a_balancer_sends_the_download_to_a_stale_member() {
+    block_on(async {
+        let (current, stale) = (
+            Cluster::start(Kind::RaftKv, 1, &[]).await,
+            Cluster::start(Kind::RaftKv, 1, &[]).await,
+        );
+        put(&connect(&current.members[0]), "key", 1).await.unwrap();
+        let balancer = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let words = format!("--endpoints={} snapshot save", balancer.local_addr().unwrap());
+        let mut targets =
+            current.endpoints().into_iter().chain(stale.endpoints().into_iter().cycle());
+        tokio::spawn(async move {
+            while let Ok((mut client, _)) = balancer.accept().await {
+                let target = targets.next().unwrap().replace("http://", "");
+                let mut member = tokio::net::TcpStream::connect(target).await.unwrap();
+                tokio::spawn(async move {
+                    tokio::io::copy_bidirectional(&mut client, &mut member).await
+                });
+            }
+        });
+        let file = current.folder().join("saved.db");
+        let output =
+            crate::support::command::run(&[], &format!("{words} {}", file.display())).await;
+        assert_fails(&output, "has revision 1, but the cluster has reached 2");
+        assert!(!file.exists());
+    });
+}
+
+#[test]
 fn failed_save_or_restore_leaves_nothing() {
     block_on(async {
         let mut cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;

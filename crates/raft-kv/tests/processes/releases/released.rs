@@ -158,7 +158,11 @@ fn snapshots_restore_keys_leases_and_users() {
             let mut args =
                 vec!["snapshot", "restore", "--bump-revision=0", file.path().to_str().unwrap()];
             args.extend(member.restore_flags());
-            stdout(run(member, &args));
+            crate::support::command::assert_prints(
+                &run(member, &args),
+                true,
+                &["no prefix quotas"],
+            );
             start(member).await;
             assert_state(member, RecordedArchive::copy(&format!("{release}/archive")).newest());
             assert_leases_and_users(member);
