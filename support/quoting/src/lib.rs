@@ -4,4 +4,4 @@ mod shell;
 mod terminal;
 
 pub use shell::{flag_line, shell_word};
-pub use terminal::{for_terminal, one_line, without_passwords, write_text};
+pub use terminal::{for_terminal, is_control, one_line, without_passwords, write_text};

@@ -58,7 +58,7 @@ pub fn without_passwords(message: &str) -> String {
 }
 
 /// Returns whether a character is a control code, separates lines, or reorders the text after it.
-pub(crate) fn is_control(c: char) -> bool {
+pub fn is_control(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 

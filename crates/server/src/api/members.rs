@@ -137,10 +137,9 @@ fn place(state: &ReadState, request: JoinRequest) -> Result<Place, String> {
         None => meant.transpose()?,
     };
     if members.all.iter().any(|member| member.name == name && Some(member) != replaced) {
+        let word = quoting::shell_word(&name);
         return Err(format!(
-            "a member named {name} already exists: use a different --name, or replace it with \
-             --replace {}",
-            quoting::shell_word(&name)
+            "a member named {name} already exists: use a different --name, or replace it with --replace {word}"
         ));
     }
     let (replaces, is_learner) =

@@ -242,8 +242,8 @@ fn put_cut(line: &mut String, name: &str, bytes: &[u8], bytes_max: usize) {
             for char in text[..text.floor_char_boundary(bytes_max)].chars() {
                 match char {
                     '"' | '\\' => line.extend(['\\', char]),
-                    // Some readers end a line at these.
-                    '\0'..='\x1f' | '\x7f'..='\u{9f}' | '\u{2028}' | '\u{2029}' => {
+                    // Some readers end a line at these, and terminals act on them.
+                    _ if quoting::is_control(char) => {
                         _ = write!(line, "\\u{:04x}", char as u32);
                     }
                     _ => line.push(char),
