@@ -87,6 +87,27 @@ fn use_of_a_higher_layer_is_found() {
 }
 
 #[test]
+fn text_reaches_a_terminal_only_through_quoting() {
+    // These escape their text, or write only numbers and constants.
+    let writers = [
+        "cli/src/stdio.rs",
+        "cli/src/progress.rs",
+        "cli/src/bench.rs",
+        "logging/outputs.rs",
+        "member/run.rs",
+    ];
+    let writes = |line: &str| {
+        let has = |parts: &[&str]| parts.iter().any(|it| line.contains(it));
+        has(&["print!", "println!", "stdout()", "stderr()"])
+            && !has(&["is_terminal", "_fd", "dupfd", "write_text"])
+    };
+    let sources = shipped(&["cli", "raft-kv", "server"]).into_iter();
+    let found = sources.filter(|it| it.code().any(|(_, line)| writes(line))).map(|it| it.path);
+    let found = found.filter(|path| !writers.iter().any(|it| path.ends_with(it)));
+    none(found.collect(), "write through `cli::print`, `cli::print_error` or the log");
+}
+
+#[test]
 fn only_one_file_of_server_ends_the_process() {
     let ends = |line: &String| {
         ["process::exit", "process::abort", ".exec()"].iter().any(|it| line.contains(it))

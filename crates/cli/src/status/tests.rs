@@ -67,6 +67,17 @@ fn standby_is_a_problem_once_no_member_has_had_its_report_for_a_minute() {
 }
 
 #[test]
+fn remedy_quotes_the_urls_that_a_standby_has_reported() {
+    let screen = assert_finds(&["standby_silent"], |it| {
+        list_standby(it, &[900_000; 3]);
+        for status in it.members.iter_mut().flat_map(|it| &mut it.part.following) {
+            status.standbys[0].client_urls.push("http://$(b2)".to_owned());
+        }
+    });
+    assert!(screen.contains("`raft-kv follow stop 'http://b1,http://$(b2)'`"), "{screen}");
+}
+
+#[test]
 fn certificates_that_end_with_their_ca_get_only_its_remedy() {
     let screen = assert_finds(&["certificate"], |it| {
         let part = &mut it.members[0].part;

@@ -236,6 +236,16 @@ async fn endpoints_that_cannot_be_used_are_refused_by_name() {
 }
 
 #[tokio::test]
+async fn endpoint_with_a_password_is_refused_without_repeating_it() {
+    for login in ["root:secret", "http://root:secret", "https://root:secret,secret@secret,secret"] {
+        let error = Client::new(format!("{login}@127.0.0.1:1")).unwrap_err();
+        assert!(matches!(error, Error::Endpoint { .. }), "{error:?}");
+        assert!(!format!("{error} {error:?}").contains("secret"), "{error:?}");
+    }
+    assert!(Client::new("unix:///run/etcd@1.sock").is_ok());
+}
+
+#[tokio::test]
 async fn a_read_asks_the_next_endpoint_when_one_hangs() {
     let (hanging, _listener) = hanging().await;
     let (well, asked) = server(Behavior::Healthy).await;

@@ -5,6 +5,7 @@ mod auth;
 mod certificates;
 mod client;
 mod commands;
+mod hostile_text;
 mod identities;
 mod revocation_lists;
 mod root_password;

@@ -117,6 +117,33 @@ fn records_name_the_keys_that_were_really_changed() {
 }
 
 #[test]
+fn url_with_a_password_is_refused_by_rpcs_and_not_recorded() {
+    block_on(async {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("audit");
+        let cluster =
+            Cluster::start(Kind::RaftKv, 1, &[&format!("--audit-log={}", path.display())]).await;
+        let endpoint = &cluster.endpoints()[0];
+        let (url, mut http) = (format!("http://root:secret@{endpoint}"), Http::new(endpoint));
+        let mut start = proto::follow::RunRequestV2::default();
+        start.set_operation(proto::follow::Operation::Start);
+        start.urls.push(url.clone());
+        let client = raft_kv_client::Client::new(endpoint).unwrap();
+        let mut all = client.follow_run_v2(start, |_| ()).await.unwrap_err().to_string();
+        assert!(all.contains("must not contain a user or a password"), "{all}");
+        for method in ["add", "update"] {
+            let path = format!("/v3/cluster/member/{method}");
+            let response = http.post(&path, json!({"ID": 1, "peerURLs": [url]})).1.to_string();
+            assert!(response.contains("URLs are invalid"), "{response}");
+            all += &response;
+        }
+        records_until(&path, "MemberUpdate").await;
+        all += &(fs::read_to_string(&path).unwrap() + &cluster.members[0].log());
+        assert!(!all.contains("secret"), "{all}");
+    });
+}
+
+#[test]
 fn cancelled_lock_is_recorded_and_cut_changes_are_counted() {
     block_on(async {
         let folder = tempfile::tempdir().unwrap();

@@ -41,6 +41,9 @@ impl Terminal {
                 None => session.env_remove(name),
             };
         }
+        if let Some(folder) = command.get_current_dir() {
+            session.current_dir(folder);
+        }
         session.stdin(slave.try_clone().unwrap());
         let child = session.stdout(slave.try_clone().unwrap()).stderr(slave).spawn().unwrap();
         Terminal { master: File::from(master), unread: String::new(), child }
@@ -88,6 +91,15 @@ impl Terminal {
     pub fn wait(&mut self) -> ExitStatus {
         while self.child.try_wait().unwrap().is_none() && self.read() {}
         wait(&mut self.child)
+    }
+
+    /// Waits until the program has ended, and returns the output that was not waited for.
+    pub fn finish(&mut self) -> (ExitStatus, String) {
+        let deadline = Instant::now() + LIMIT;
+        while self.read() {
+            assert!(Instant::now() < deadline, "it runs on after {LIMIT:?}: {}", self.unread);
+        }
+        (wait(&mut self.child), std::mem::take(&mut self.unread))
     }
 
     /// Closes the terminal, as when its window is closed.
