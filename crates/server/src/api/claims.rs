@@ -60,6 +60,28 @@ enum OnDrop {
 }
 
 impl Shared {
+    /// Runs a call that waits for a name, until a change of users or roles denies it that name.
+    pub(super) async fn while_allowed<T>(
+        &self,
+        (actor, name): (&Actor, &[u8]),
+        call: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        let mut changes = self.access.changes();
+        // The rights may have changed since the caller has checked them.
+        changes.mark_changed();
+        let denial = async {
+            while changes.changed().await.is_ok() {
+                self.confirmed(|state| authorize_name(state, actor, name)).await?;
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            result = call => result,
+            denial = denial => denial,
+        }
+    }
+
     /// Claims a name for the owner of a lease, who may have done so before.
     pub(super) async fn claim(
         self: &Arc<Self>,
@@ -243,7 +265,8 @@ impl Claim {
     /// Waits for the claim's turn. Returns the header of a state in which it owns the name; none if it is gone by then: its
     /// lease may have expired while others owned the name.
     pub(super) async fn wait(&mut self) -> Result<Option<pb::ResponseHeader>, Status> {
-        self.until_oldest().await?;
+        let name = &self.prefix[..self.prefix.len() - 1];
+        self.service.while_allowed((&self.actor, name), self.until_oldest()).await?;
         self.service.key_barrier().await?;
         let published = self.service.published.load();
         authorize(&published, &self.actor, Action::Read(Span::One(&self.key)))?;

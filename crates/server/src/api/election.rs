@@ -8,7 +8,7 @@ use crate::node::shared::{Needs, Shared};
 use crate::rpc::call::audit::Kind;
 use crate::rpc::call::{Requests, Responses, decode};
 use bytes::Bytes;
-use futures_util::TryFutureExt;
+use futures_util::{FutureExt, TryFutureExt};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::{PutRequest, ResponseHeader, WatchCreateRequest};
@@ -149,10 +149,12 @@ impl Shared {
         mut responses: Responses,
     ) -> Result<(), Status> {
         let request: pb::LeaderRequest = decode(requests.only().await?)?;
+        let subject = (&actor, &request.name[..]);
         loop {
             let (header, leader) = self.current_leader(&actor, &request.name).await?;
             let Some(leader) = leader else {
-                self.first_candidate(&request.name, header.revision).await?;
+                let candidate = self.first_candidate(&request.name, header.revision);
+                self.while_allowed(subject, candidate).await?;
                 continue;
             };
             let (key, from) = (leader.key.clone(), header.revision + 1);
@@ -162,7 +164,8 @@ impl Shared {
             let stream = self.watch_claims(watch)?;
             let mut leads = true;
             while leads {
-                let changes = self.next_changes(&stream).await;
+                let changes =
+                    self.while_allowed(subject, self.next_changes(&stream).map(Ok)).await?;
                 authorize_name(&self.published.load(), &actor, &request.name)?;
                 // A watch that ended, too, is a reason to look who leads.
                 leads = !changes.canceled;

@@ -25,6 +25,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use store::{Hold, Unreadable};
+use tokio::sync::watch;
 use tokio::time::Sleep;
 use tonic::{Code, Status};
 use watchers::{LongResponse, Next, Now, Response, Step, WATCHER_BYTES};
@@ -46,6 +47,8 @@ pub(super) const RPCS: &[Rpc] = &[Rpc::streaming(
 struct WatchCall {
     service: Arc<Shared>,
     access: WatchAccess,
+    /// Wakes the stream when users or roles change, so that idle watchers are checked too.
+    auth_changes: watch::Receiver<()>,
     /// The state of the history when the stream began.
     began: Continuity,
     stream: WatchStream,
@@ -72,6 +75,7 @@ impl Shared {
         let revoked = responses.budget.account.revocation(Resource::Watchers, Priority::Normal);
         let call = WatchCall {
             began: self.continuity_of(&self.published.load()),
+            auth_changes: self.access.changes(),
             service: self,
             access,
             stream: WatchStream::open(responses.origin()),
@@ -204,6 +208,7 @@ impl WatchCall {
                     self.notify_at = Some(Box::pin(tokio::time::sleep(self.notify_interval())));
                 }
                 () = poll_fn(|context| self.stream.poll_ready(context)) => return Ok(None),
+                Ok(()) = self.auth_changes.changed() => return Ok(None),
             }
         }
     }

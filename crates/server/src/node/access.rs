@@ -5,6 +5,7 @@ use crate::base::logging::warnings::LinesPerSecond;
 use crate::rpc::auth::{Identifier, Passwords};
 use crate::rpc::call::RateLimits;
 use std::time::Instant;
+use tokio::sync::watch;
 
 /// The part of authentication that is not replicated.
 pub struct Access {
@@ -12,13 +13,14 @@ pub struct Access {
     passwords: Passwords,
     failed_logins: LinesPerSecond,
     rates: RateLimits,
+    changes: watch::Sender<()>,
 }
 
 impl Access {
     /// Creates it without any login or spent rate.
     pub fn new(identifier: Identifier) -> Access {
-        let (passwords, failed_logins, rates) = Default::default();
-        Access { identifier, passwords, failed_logins, rates }
+        let (passwords, failed_logins, rates, changes) = Default::default();
+        Access { identifier, passwords, failed_logins, rates, changes }
     }
 
     /// Returns the issuer of tokens, which also identifies clients.
@@ -34,6 +36,16 @@ impl Access {
     /// Returns the spent rates of users.
     pub fn rates(&self) -> &RateLimits {
         &self.rates
+    }
+
+    /// Returns a signal of each later change of users, roles or authentication, once it is published.
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    /// Wakes the lasting calls, which then check their rights again.
+    pub fn note_change(&self) {
+        self.changes.send_replace(());
     }
 
     /// Counts a failed login. If it may be logged, returns the number of earlier ones that were not.

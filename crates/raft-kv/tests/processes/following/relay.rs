@@ -217,6 +217,23 @@ fn streams_of_one_user_share_the_reads_of_its_rights() {
     });
 }
 
+#[test]
+fn idle_watcher_of_a_certificates_user_ends_when_the_source_deletes_that_user() {
+    block_on(async {
+        let source = Site::source(Kind::RaftKv, 1, None).await;
+        let own = source.start_follower(1, RELAY).await;
+        let (requests, sent) = unbounded_channel();
+        requests.send(create_watch("key-a", "").into()).unwrap();
+        let alice = &own.connections("alice")[0];
+        let mut responses = alice.stream("/etcdserverpb.Watch/Watch", sent).await.unwrap();
+        let created = responses.message().await.unwrap().unwrap();
+        assert!(!pb::WatchResponse::decode(created).unwrap().canceled);
+        source.client("root").user_delete("alice").await.unwrap();
+        let limit = crate::support::cluster::START_LIMIT;
+        tokio::time::timeout(limit, responses.message()).await.unwrap().unwrap_err();
+    });
+}
+
 async fn relay_to(source: &Cluster, flags: &[&str]) -> Cluster {
     let follow = format!("--follow=http://{}", source.members[0].endpoint());
     Cluster::start(Kind::RaftKv, 1, &[&[&*follow], RELAY, flags].concat()).await

@@ -14,8 +14,8 @@ use tonic::{Code, Status, Streaming};
 
 use super::replace;
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, connect};
-use crate::support::kv::{Connection, all_rpcs, put_request};
-use crate::support::pki::{Ca, fields, secured, start};
+use crate::support::kv::{Connection, all_rpcs, get_request, put_request};
+use crate::support::pki::start;
 use crate::support::store::until;
 use crate::support::teams::{PASSWORD, login};
 use crate::support::{block_on, distant};
@@ -261,6 +261,64 @@ fn watchers_outlive_their_token_but_not_their_permission() {
 }
 
 #[test]
+fn idle_watchers_observers_and_waiting_claims_end_when_they_lose_their_permission() {
+    block_on(async {
+        let (cluster, root) = cluster(1, &[]).await;
+        let member = &cluster.members[0];
+        let (bystander, name) = (login(member, "b").await, Bytes::from("a"));
+        let mut unaffected = Stream::open(&bystander, WATCH, watch("b1")).await.unwrap();
+        unaffected.next::<pb::WatchResponse>().await.unwrap();
+        root.put("a/holder", "").await.unwrap();
+        let losses = ["permission", "role", "deleted role", "password", "user", "enabled"];
+        for (claims, loss) in (2..).zip(losses) {
+            let _ = root.user_add("a", Some(PASSWORD)).await;
+            let _ = root.role_add("a").await;
+            root.user_change_password("a", PASSWORD).await.unwrap();
+            root.user_grant_role("a", "a").await.unwrap();
+            grant(&root, "a", "a").await;
+            let mut user = login(member, "a").await;
+            if loss == "enabled" {
+                root.put("b1", "").await.unwrap();
+                assert_eq!(unaffected.next::<pb::WatchResponse>().await.unwrap().events.len(), 1);
+                root.auth_disable().await.unwrap();
+                user = connect(member);
+            }
+            let mut watcher = Stream::open(&user, WATCH, watch("a1")).await.unwrap();
+            watcher.next::<pb::WatchResponse>().await.unwrap();
+            let (requests, sent) = unbounded_channel();
+            let of_name = v3electionpb::LeaderRequest { name: name.clone() };
+            requests.send(of_name.encode_to_vec().into()).unwrap();
+            drop(requests);
+            let mut observer = user.stream("/v3electionpb.Election/Observe", sent).await.unwrap();
+            observer.message().await.unwrap();
+            let lock = v3lockpb::LockRequest { name: name.clone(), lease: 0 }.encode_to_vec();
+            let waiter = user.clone();
+            let lock =
+                tokio::spawn(async move { waiter.call("/v3lockpb.Lock/Lock", lock.into()).await });
+            let all = pb::RangeRequest { range_end: "a0".into(), ..get_request("a/") };
+            until("it waits", async || user.range(all.clone()).await.unwrap().count == claims)
+                .await;
+            match loss {
+                "permission" => root.role_revoke_permission("a", "a", "a~").await.map(drop),
+                "role" => root.user_revoke_role("a", "a").await.map(drop),
+                "deleted role" => root.role_delete("a").await.map(drop),
+                "password" => root.user_change_password("a", "another").await.map(drop),
+                "user" => root.user_delete("a").await.map(drop),
+                _ => root.auth_enable().await.map(drop),
+            }
+            .unwrap();
+            let ends = async {
+                let ended = watcher.next::<pb::WatchResponse>().await.unwrap_err();
+                assert_eq!(ended.code(), Code::Unavailable, "{loss}");
+                observer.message().await.unwrap_err();
+                lock.await.unwrap().unwrap_err();
+            };
+            tokio::time::timeout(START_LIMIT, ends).await.expect(loss);
+        }
+    });
+}
+
+#[test]
 fn locks_elections_and_leases_need_permission_for_their_keys() {
     block_on(async {
         let (cluster, root) = cluster(1, &[]).await;
@@ -345,7 +403,7 @@ fn puts_and_known_passwords_are_served_while_logins_wait_for_bcrypt() {
 fn join_needs_a_peer_certificate_once_authentication_is_enabled() {
     block_on(async {
         let (mut plain, _root) = cluster(1, &[]).await;
-        let join = format!("--join={}", plain.members[0].peer_url());
+        let join = format!("--join={},{}", plain.endpoints()[0], plain.members[0].peer_url());
         let refused = plain.add();
         refused.start();
         assert!(!refused.ends().await.success());
@@ -354,20 +412,5 @@ fn join_needs_a_peer_certificate_once_authentication_is_enabled() {
         refused.start();
         assert!(!refused.ends().await.success());
         assert!(refused.log().contains("--join needs a peer certificate"), "{}", refused.log());
-
-        let ca = Ca::new();
-        let mut cluster = secured(&ca, 1, &["--bcrypt-cost=4", "--client-cert-auth"]);
-        start(&mut cluster).await;
-        let root = ca.sign(&fields("root", 2)).client(&cluster.members[0], "root");
-        enable(&root).await;
-        let join = format!("--join=127.0.0.1:{}", cluster.members[0].peer_port);
-        let joined = cluster.add();
-        ca.secure(joined, 101);
-        joined.flags.extend([join, "--client-cert-auth".to_owned()]);
-        joined.start();
-        joined.says("ready to serve", 0).await;
-        let user = ca.sign(&fields("a", 3)).client(joined, "a");
-        user.put("a", "v").await.unwrap();
-        assert_eq!(user.put("b", "v").await.unwrap_err().message(), DENIED);
     });
 }

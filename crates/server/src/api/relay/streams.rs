@@ -9,7 +9,7 @@ use crate::api::row::Rule;
 use crate::api::watch_access::{denial_reason, refusal};
 use crate::base::limits::{
     RELAYED_CREATIONS_MAX, RELAYED_EVENT_BYTES_MAX, RELAYED_PROGRESS_PAUSE,
-    RELAYED_PROGRESS_TIMEOUT,
+    RELAYED_PROGRESS_TIMEOUT, RELAYED_RIGHTS_TIME,
 };
 use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::shares::Resource;
@@ -24,8 +24,8 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::texts;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tokio::sync::{Semaphore, watch};
 use tonic::Status;
 
 /// One relayed call.
@@ -97,6 +97,7 @@ pub(super) async fn until_local(service: &Shared) {
 impl Stream<'_> {
     async fn run(self, requests: Requests, mut responses: Responses) -> Result<(), Status> {
         let (service, name) = (self.service, self.target.rpc.name);
+        let changes = service.access.changes();
         let credentials = self.client.credentials(service, self.target).await?;
         let (mut upstream, received) = self
             .source
@@ -126,6 +127,7 @@ impl Stream<'_> {
             failed = sending => return failed,
             ended = &mut receiving => return ended,
             () = until_local(service) => {}
+            status = self.until_rights_change(changes, &credentials) => return Err(status),
         }
         // The source is fenced, so its response to this follows all events.
         let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
@@ -211,6 +213,26 @@ impl Stream<'_> {
     async fn check_rights(&self, first: &Relayed) -> Result<(), Status> {
         let current = self.client.credentials(self.service, self.target).await?;
         if current.is_sent_like(first) { Ok(()) } else { Err(outdated()) }
+    }
+
+    /// Waits until a stream that this member has authorized loses its rights, even while it is idle.
+    /// The source's changes of users and roles arrive in this cluster's copy.
+    async fn until_rights_change(
+        &self,
+        mut changes: watch::Receiver<()>,
+        first: &Relayed,
+    ) -> Status {
+        while first.is_as_root() && changes.changed().await.is_ok() {
+            // Until then the cache may have the old rights.
+            tokio::time::sleep(RELAYED_RIGHTS_TIME).await;
+            // Boxed, so that an idle stream does not carry the state of this future.
+            if let Err(status) = Box::pin(self.check_rights(first)).await
+                && self.service.relays(&self.service.published.load())
+            {
+                return status;
+            }
+        }
+        std::future::pending().await
     }
 
     async fn pass_responses(

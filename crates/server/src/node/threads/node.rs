@@ -199,6 +199,9 @@ impl NodePorts {
         if !Arc::ptr_eq(&now.cluster.revoked, &before.cluster.revoked) {
             self.service.setup.keys.set_revoked(&now.cluster);
         }
+        if !Arc::ptr_eq(&now.cluster.auth, &before.cluster.auth) {
+            self.service.access.note_change();
+        }
         if now.leader_contact != before.leader_contact {
             self.service.leader_contact.send_replace(now.leader_contact);
         }
