@@ -76,6 +76,17 @@ impl Authorities {
         })
     }
 
+    /// Returns the CAs of this bundle that are neither in `other`, nor above or below one of its CAs.
+    pub fn apart_from(&self, other: &Authorities) -> Authorities {
+        let is_apart = |der: &&CertificateDer<'static>| {
+            other.certificates().all(|it| it != *der) && {
+                let one = Authorities::new([(*der).clone()]);
+                !one.covers_any_of(other) && !other.covers_any_of(&one)
+            }
+        };
+        Authorities::new(self.certificates().filter(is_apart).cloned())
+    }
+
     /// Checks that a valid path leads from a leaf, through any of the intermediates, to this bundle.
     /// Without a time, the dates are not checked.
     ///

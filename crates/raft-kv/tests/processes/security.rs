@@ -7,6 +7,7 @@ mod client;
 mod commands;
 mod hostile_text;
 mod identities;
+mod peer_port;
 mod revocation_lists;
 mod root_password;
 mod server_names;

@@ -22,8 +22,9 @@ pub(super) const RPCS: &[Rpc] = &[Rpc::unary(
     Rule::User,
     &["raftkv/members/health"],
     |service, caller, message, call| {
-        let actor = caller.actor.clone();
-        call.answer_in_task(message, |request| Arc::clone(service).health_report(actor, request));
+        let (service, actor) = (Arc::clone(service), caller.actor.clone());
+        let is_stranger = caller.is_stranger;
+        call.answer_in_task(message, move |it| service.health_report(actor, is_stranger, it));
     },
 )];
 
@@ -31,10 +32,17 @@ impl Shared {
     async fn health_report(
         self: Arc<Self>,
         actor: Actor,
+        is_stranger: bool,
         request: HealthRequest,
     ) -> Result<HealthReport, Status> {
         let (since, reserved) = match (request.verify, request.reserves) {
             (false, _) => (Index(0), None),
+            (true, _) if is_stranger => {
+                return Err(Status::permission_denied(
+                    "raft-kv: on the peer port, a test entry needs a certificate that identifies a \
+                     member; use a client URL with a client's credentials",
+                ));
+            }
             (true, 0) => (self.test_cluster(None).await, None),
             (true, member) => {
                 authorize(&self.published.load(), &actor, Action::Administer)?;

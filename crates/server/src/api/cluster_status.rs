@@ -21,9 +21,6 @@ use std::sync::Arc;
 use tasks::join_few;
 use tonic::Status;
 
-/// The only method of this service that the peer port serves.
-pub(super) const PART: &str = "/raftkv.status.v1.ClusterStatus/Part";
-
 /// The RPCs of `raftkv.status.v1.ClusterStatus`.
 pub(super) const RPCS: &[Rpc] = &[
     Rpc::unary(
@@ -53,7 +50,7 @@ pub(super) const RPCS: &[Rpc] = &[
 ];
 
 /// Serves `Part`. It checks the rights itself, because the peer port applies no [`Rule`].
-pub(super) fn serve_part(service: &Arc<Shared>, caller: &Caller, message: Bytes, call: Call) {
+fn serve_part(service: &Arc<Shared>, caller: &Caller, message: Bytes, call: Call) {
     let (service, actor) = (Arc::clone(service), caller.actor.clone());
     call.answer_in_task(message, move |request| service.authorized_part(actor, request));
 }

@@ -132,7 +132,7 @@ async fn for_each_until_stop<T>(
 pub fn peer_port_calls(service: &Arc<Shared>) -> OtherCalls {
     let server = grpc::Server {
         service: Arc::clone(service),
-        route: api::route_on_peer_port,
+        route: api::peer_port::route,
         message_bytes_max: 2 * PEER_URLS_BYTES_MAX,
         budget: ConnectionBudget::new(Arc::clone(&service.resources), None),
     };

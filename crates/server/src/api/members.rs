@@ -7,6 +7,7 @@ use crate::base::cluster::label;
 use crate::base::identity::Id;
 use crate::base::limits::PEER_URLS_BYTES_MAX;
 use crate::node::shared::Shared;
+use crate::rpc::call::status;
 use proto::members::{JoinRequest, JoinResponse};
 use raft::NodeId;
 use replica::{Action, Actor, Member, Members, ReadState};
@@ -19,7 +20,8 @@ use wire::log::{AddMember, MemberChange};
 pub(super) const RPCS: &[Rpc] = &[
     Rpc::unary("Join", Rule::Admin, &[], |service, caller, message, call| {
         let (service, actor) = (Arc::clone(service), caller.actor.clone());
-        call.answer_in_task(message, |request| service.join(actor, request));
+        let is_stranger = caller.is_stranger;
+        call.answer_in_task(message, move |request| service.join(actor, is_stranger, request));
     }),
     Rpc::unary("Status", Rule::User, &["raftkv/members/status"], |service, _, message, call| {
         call.answer_in_task(message, |request| Arc::clone(service).member_status(request));
@@ -41,6 +43,7 @@ impl Shared {
     async fn join(
         self: Arc<Self>,
         actor: Actor,
+        is_stranger: bool,
         mut request: JoinRequest,
     ) -> Result<JoinResponse, Status> {
         request.peer_urls = checked_urls(&request.peer_urls)?;
@@ -57,14 +60,7 @@ impl Shared {
         let member_id = match place {
             Place::Listed(id) => id.0,
             Place::New(add) => {
-                authorize(&self.published.load(), &actor, Action::Administer).map_err(|_| {
-                    Status::failed_precondition(
-                        "authentication is enabled, so --join needs a peer certificate. Use peer \
-                         TLS with --peer-trusted-ca-file, or have an administrator run `raft-kv \
-                         member add`, after `member remove` for a member that is replaced, and \
-                         start this member with the flags that it prints",
-                    )
-                })?;
+                self.authorize_addition(&actor, is_stranger)?;
                 let (member_id, change) = (new_id()?, Some(Change::Add(add)));
                 // It counts for nothing until it keeps up, so nobody needs to be alive in its place.
                 let change = MemberChange { member_id, is_strict: false, change };
@@ -82,6 +78,24 @@ impl Shared {
             leaving: leaving.iter().map(Into::into).collect(),
             removed: removed.iter().map(|id| id.0).collect(),
         })
+    }
+
+    /// Decides whether a caller may add or replace a member. The peer port applies no [`Rule`].
+    fn authorize_addition(&self, actor: &Actor, is_stranger: bool) -> Result<(), Status> {
+        let state = self.published.load();
+        if is_stranger || authorize(&state, actor, Action::Administer).is_err() {
+            return Err(Status::failed_precondition(
+                "the client port would refuse this machine's `member add`, so --join needs a peer \
+                 certificate that identifies a member: from a CA that only peers use, or with a name \
+                 in the members' --peer-cert-allowed-cn or --peer-cert-allowed-hostname. Otherwise \
+                 have an administrator run `raft-kv member add`, after `member remove` for a member \
+                 that is replaced, and start this member again",
+            ));
+        }
+        if *actor != Actor::Member && self.awaits_users(&state) {
+            return Err(status::copying());
+        }
+        Ok(())
     }
 }
 

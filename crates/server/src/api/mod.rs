@@ -31,6 +31,7 @@ mod overview;
 mod own_part;
 mod pages_ahead;
 mod parts;
+mod peer_port;
 mod piece_turns;
 mod piecewise;
 mod range_pages;
@@ -51,4 +52,4 @@ mod watch;
 mod watch_access;
 mod writes;
 
-pub use router::{recorders, route, route_on_peer_port};
+pub use router::{recorders, route};

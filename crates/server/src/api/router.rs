@@ -10,8 +10,7 @@ use crate::rpc::auth::TOKEN_SEPARATOR;
 use crate::rpc::call::audit::Kind;
 use crate::rpc::call::{Call, CallRecorder, Caller, Method, RpcRecorder, metadata_value, status};
 use bytes::Bytes;
-use replica::{Actor, LeaderContact};
-use replica::{FeatureLevel, RequestKind};
+use replica::{FeatureLevel, LeaderContact, ReadState, RequestKind};
 use std::sync::Arc;
 use tonic::Status;
 use tracing::debug;
@@ -61,7 +60,7 @@ pub fn recorders(calls: &Arc<CallRecorder>) -> Vec<Arc<RpcRecorder>> {
 }
 
 /// Finds the RPC of `/package.Service/Method`, and its place among [`rpcs`].
-fn find(path: &str) -> Option<(usize, &'static Rpc)> {
+pub(super) fn find(path: &str) -> Option<(usize, &'static Rpc)> {
     let path = path.strip_prefix('/')?;
     let is_named = |service: &str, rpc: &Rpc| {
         path.len() == service.len() + 1 + rpc.name.len()
@@ -134,10 +133,8 @@ fn route_while_following(
         let rule = if is_checked { Rule::User } else { Rule::EachRequest };
         return Ok(service.guard(caller, rule, relay::method(rpc)));
     }
-    let lacks_copy = !state.is_view_whole || state.cluster.following.is_primary();
     let administers = rpc.traits.kind == Kind::Administration && scope != Login;
-    // The source's users arrive before its first key. Until then anybody would be an administrator.
-    if administers && scope != Following && lacks_copy && state.stored().revision().0 == 1 {
+    if administers && scope != Following && service.awaits_users(&state) {
         return Err(status::copying());
     }
     let is_fenced = service.continuity_of(&state).is_fenced;
@@ -146,7 +143,7 @@ fn route_while_following(
         return Err(if is_write { status::not_primary() } else { status::fenced() });
     }
     let reads_store = matches!(scope, Data | Browsing | Store);
-    if reads_store && lacks_copy {
+    if reads_store && lacks_copy(&state) {
         return Err(status::copying());
     }
     let method = match relays && (scope == Browsing || administers) {
@@ -159,7 +156,18 @@ fn route_while_following(
     Ok(service.guard(caller, rpc.rule, method))
 }
 
+/// Returns whether a cluster that is not a primary has no complete copy of its source.
+fn lacks_copy(state: &ReadState) -> bool {
+    !state.is_view_whole || state.cluster.following.is_primary()
+}
+
 impl Shared {
+    /// Returns whether the users of a source have yet to arrive, which they do before its first key.
+    /// Until then anybody would be an administrator.
+    pub(super) fn awaits_users(&self, state: &ReadState) -> bool {
+        !self.is_primary(state) && lacks_copy(state) && state.stored().revision().0 == 1
+    }
+
     /// Serves a unary call that the source has not applied, because it is lost or this cluster has
     /// taken over.
     pub(super) fn serve_here(
@@ -174,38 +182,6 @@ impl Shared {
             (admitted, _) => call.refuse(&admitted.err().unwrap_or_else(status::dropped)),
         }
     }
-}
-
-/// Finds the handler of a call on the peer port, which serves only `raftkv.members.v1` and this
-/// member's part of the status.
-/// A caller with a peer certificate is a member; any other needs a token to change the cluster.
-///
-/// # Errors
-/// For any other method.
-pub fn route_on_peer_port(
-    service: &Shared,
-    caller: &mut Caller,
-    path: &str,
-) -> Result<Method<Shared>, Status> {
-    let auth = &service.published.load().cluster.auth;
-    caller.actor = match caller.client.common_name {
-        Some(_) => Actor::Member,
-        None => service
-            .access
-            .identifier()
-            .identify((&caller.client, caller.token()), auth)
-            .unwrap_or_default(),
-    };
-    if path == cluster_status::PART {
-        return Ok(Method::Unary(cluster_status::serve_part));
-    }
-    let found = find(path).filter(|_| path.starts_with("/raftkv.members.v1."));
-    // A join belongs in the audit log. The other calls are those of members among themselves.
-    let recorded = found.filter(|(_, rpc)| rpc.rule == Rule::Admin);
-    caller.rpc = recorded.map(|(place, _)| Arc::clone(&service.rpcs[place]));
-    found.map(|(_, rpc)| rpc.method()).ok_or_else(|| {
-        Status::unimplemented("the peer port does not serve this method; use a client URL")
-    })
 }
 
 /// Refuses calls that etcd refuses whatever their method is.

@@ -2,7 +2,7 @@
 
 use crate::base::key_files::jwt_keys::JwtSettings;
 use crate::base::key_files::{Reloadable, Watched};
-use crate::net::tls::{Certificate, Credentials, SourceCertificates};
+use crate::net::tls::{Certificate, Credentials, PeerTrust, SourceCertificates};
 use crate::settings::Config;
 use crate::settings::auth::TokenKind;
 use replica::ClusterState;
@@ -85,12 +85,18 @@ impl KeyMaterial {
         self.client_tls.as_ref()?.refusal_of(source.as_ref().map_or(&[], |it| &it.chain))
     }
 
-    /// Returns a warning if a client's certificate is enough to act as a member.
+    /// Returns the judge of the certificates on the peer port.
+    pub fn peer_trust(&self) -> PeerTrust {
+        PeerTrust { peers: self.peer_tls.clone(), clients: self.client_tls.clone() }
+    }
+
+    /// Returns a warning if a client's certificate may be enough to act as a member.
     pub fn warning(&self) -> Option<String> {
         let (peers, clients) = self.peer_tls.as_ref().zip(self.client_tls.as_ref())?;
         let text = "the peer port accepts client certificates, because --peer-trusted-ca-file and \
-                    --trusted-ca-file share a CA. Any client can then join as a member, and read and \
-                    change everything; set --peer-cert-allowed-cn, or use a separate CA for peers";
+                    --trusted-ca-file share a CA. A client whose certificate names its host can then \
+                    pose as an existing member, and read and change everything; set \
+                    --peer-cert-allowed-cn, or use a separate CA for peers";
         peers.accepts_any_of(clients).then(|| text.to_owned())
     }
 }

@@ -50,7 +50,7 @@ pub enum Protocols {
 /// neither established connections nor the handshakes of the other side.
 #[derive(Debug)]
 pub struct Credentials {
-    files: Arc<Reloadable<TlsSettings>>,
+    pub(super) files: Arc<Reloadable<TlsSettings>>,
     pub thread: Handle,
     /// The peers whose certificates name the addresses from which they dial.
     sources: LastAnswers<()>,

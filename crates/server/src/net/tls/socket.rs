@@ -5,6 +5,7 @@ use crate::net::tls::failures::describe_io;
 use crate::net::tls::server_names::Hellos;
 use bytes::Bytes;
 use cert_path::Certificate;
+use rustls::pki_types::CertificateDer;
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -66,6 +67,12 @@ impl TlsSocket {
             tokio::time::sleep(grace).await;
         }));
         socket
+    }
+
+    /// Returns the chain of the other end's certificate; empty unless it was verified.
+    pub fn chain(&self) -> &[CertificateDer<'static>] {
+        let chain = self.stream.get_ref().1.peer_certificates();
+        chain.filter(|_| self.certificate.is_some()).unwrap_or_default()
     }
 
     /// Returns a future that is ready when the other end's certificate is no longer accepted.

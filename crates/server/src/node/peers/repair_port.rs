@@ -8,6 +8,7 @@ use crate::net::connections::accept::LimitedListener;
 use crate::net::connections::listeners::{Listeners, Port};
 use crate::net::connections::security::Incoming;
 use crate::net::dialer::within;
+use crate::net::tls::{Chain, PeerTrust};
 use crate::node::peers::connection;
 use crate::node::peers::frames::Frames;
 use crate::node::peers::hello::CONNECT;
@@ -43,6 +44,7 @@ pub struct RepairPort {
 struct Handler {
     identity: Identity,
     pieces: Arc<PieceServer>,
+    trust: PeerTrust,
     diallers: mpsc::Sender<NodeId>,
 }
 
@@ -59,7 +61,8 @@ impl RepairPort {
         let identity = setup.cluster.identity();
         let (sender, diallers) = mpsc::channel(replica::MEMBERS_MAX);
         let pieces = PieceServer::new(setup.dir.files.clone(), identity);
-        let handler = Handler { identity, pieces, diallers: sender };
+        let handler =
+            Handler { identity, pieces, trust: setup.keys.peer_trust(), diallers: sender };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let context = runtime.enter();
         let limit =
@@ -112,11 +115,17 @@ impl Handler {
 
     async fn serve(self, incoming: Incoming) {
         let Some(socket) = incoming.open().await else { return };
+        let admitted = self.trust.check_replication(&Chain::of(&socket));
         let Ok(mut connection) = connection::accept(connection::peer_socket(socket)).await else {
             return;
         };
-        while let Some(Ok((request, respond))) = connection.accept().await {
-            tasks::spawn(self.clone().answer(request, respond));
+        while let Some(Ok((request, mut respond))) = connection.accept().await {
+            match &admitted {
+                Err(status) if request.uri().path() != PROGRESS => {
+                    grpc::refuse(&mut respond, status)
+                }
+                _ => drop(tasks::spawn(self.clone().answer(request, respond))),
+            }
         }
     }
 

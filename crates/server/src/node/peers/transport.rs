@@ -140,7 +140,7 @@ impl Transport {
 impl Inner {
     /// Serves one connection to the peer port, until it ends.
     async fn serve(self: Arc<Self>, socket: Socket) -> Result<Infallible, String> {
-        let client = Client::of(&socket);
+        let client = Client::of_peer_port(&socket);
         let mut socket = connection::peer_socket(socket);
         if !within(PEER_HANDSHAKE_TIMEOUT, socket.announces_http2().map_err(root_cause)).await? {
             (self.other_calls.http1)(socket).await;
@@ -163,11 +163,15 @@ impl Inner {
                     Poll::Pending => connection.poll_accept(context).map(Ok),
                 }
             });
-            let (request, respond) = match next.await? {
+            let (request, mut respond) = match next.await? {
                 Some(call) => call.map_err(root_cause)?,
                 None => return Err(CLOSED.to_owned()),
             };
-            if request.uri().path() == CONNECT {
+            if matches!(request.uri().path(), CONNECT | FETCH_PIECES)
+                && let Err(status) = self.setup.keys.peer_trust().check_replication(&client.chain)
+            {
+                grpc::refuse(&mut respond, &status);
+            } else if request.uri().path() == CONNECT {
                 tasks::spawn(Arc::clone(&self).answer(request, respond, Arc::clone(&peer)));
             } else {
                 match request.uri().path() {

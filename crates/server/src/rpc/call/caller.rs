@@ -1,6 +1,7 @@
 //! The origin of a call.
 
 use crate::net::connections::socket::Socket;
+use crate::net::tls::Chain;
 use crate::rpc::auth::LastSession;
 use crate::rpc::call::{RateLimit, RpcRecorder};
 use bytes::Bytes;
@@ -23,6 +24,8 @@ pub struct Client {
     pub is_tls: bool,
     /// The common name, possibly empty, if the client has presented a verified certificate.
     pub common_name: Option<Bytes>,
+    /// The verified certificates, which are kept only on the peer port.
+    pub chain: Chain,
     /// The token that the connection used last, so that it is verified only once.
     pub last_session: LastSession,
     /// Held by the one login that waits for bcrypt, so that connections take turns.
@@ -32,9 +35,18 @@ pub struct Client {
 impl Client {
     /// Describes the other end of a socket.
     pub fn of(socket: &Socket) -> Arc<Client> {
+        Client::with_chain(socket, Chain::default())
+    }
+
+    /// Describes the other end of a socket on the peer port.
+    pub fn of_peer_port(socket: &Socket) -> Arc<Client> {
+        Client::with_chain(socket, Chain::of(socket))
+    }
+
+    fn with_chain(socket: &Socket, chain: Chain) -> Arc<Client> {
         let common_name = socket.certificate().map(|it| it.common_name.clone().into());
         let (address, is_tls) = (socket.remote_address(), matches!(socket, Socket::Tls(_)));
-        Arc::new(Client { address, is_tls, common_name, ..Client::default() })
+        Arc::new(Client { address, is_tls, common_name, chain, ..Client::default() })
     }
 }
 
@@ -50,6 +62,9 @@ pub struct Caller {
     pub metadata: HeaderMap,
     /// The party that makes the call, once the router has identified it.
     pub actor: Actor,
+    /// Whether the caller is on the peer port, is not known to be a member, and would be refused by
+    /// the client port.
+    pub is_stranger: bool,
     /// The records of the called method, on their way from the router to the call.
     pub rpc: Option<Arc<RpcRecorder>>,
     /// The rates of the user, until the call has passed them.
@@ -65,6 +80,7 @@ impl Caller {
             client: Arc::clone(client),
             metadata,
             actor: Actor::Anonymous,
+            is_stranger: false,
             rpc: None,
             rate: None,
             source_rights: None,

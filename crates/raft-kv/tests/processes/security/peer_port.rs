@@ -1,0 +1,148 @@
+//! The peer port gives a caller no more than the client port would, unless it is a member.
+
+use std::fs;
+
+use bytes::Bytes;
+use prost::Message;
+use proto::members::{HealthRequest, JoinRequest};
+use raft_kv_client::{Options, Tls};
+use rcgen::CertificateParams;
+use tonic::Code;
+
+use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT};
+use crate::support::kv::{Connection, all_rpcs};
+use crate::support::pki::{Ca, fields, secured, start};
+use crate::support::store::until;
+
+const REFUSED: &str = "--join needs a peer certificate that identifies a member";
+const JOIN: &str = "/raftkv.members.v1.Members/Join";
+const REPORT: &str = "/raftkv.members.v1.ClusterHealth/Report";
+const REPLICATION: [&str; 2] = ["/raftkv.peer.v1.Peer/Connect", "/raftkv.peer.v1.Peer/FetchPieces"];
+
+/// Connects to the peer port with a new certificate of `ca`.
+fn at_peer_port(member: &Member, ca: &Ca, fields: &CertificateParams) -> Connection {
+    let name = format!("caller-{}", fields.serial_number.as_ref().unwrap());
+    let (certificate, key) = ca.sign(fields).write(&member.folder.join(name));
+    let tls = Tls::new().ca_file(member.folder.join("ca.crt")).identity_files(certificate, key);
+    Connection::secured(&format!("127.0.0.1:{}", member.peer_port), &Options::default().tls(tls))
+}
+
+/// Asks to be added as the member `number`, which never starts. Returns whether that is allowed.
+async fn may_join(connection: &Connection, number: u16) -> bool {
+    let (name, peer_urls) = (format!("new-{number}"), vec![format!("https://127.0.0.1:{number}")]);
+    let request =
+        JoinRequest { name, peer_urls, adds: true, feature_level: u32::MAX, ..Default::default() };
+    let joined = connection.call(JOIN, request.encode_to_vec().into()).await;
+    joined.inspect_err(|status| assert!(status.message().contains(REFUSED), "{status}")).is_ok()
+}
+
+async fn enable_auth(member: &Member, ca: &Ca) {
+    let root = ca.sign(&fields("root", 2)).client(member, "root");
+    root.user_add("root", None).await.unwrap();
+    root.user_add("alice", None).await.unwrap();
+    root.role_add("root").await.unwrap();
+    root.user_grant_role("root", "root").await.unwrap();
+    root.auth_enable().await.unwrap();
+}
+
+#[tokio::test]
+async fn plain_peer_port_changes_nothing_for_a_caller_without_the_clients_certificate() {
+    let (ca, mut cluster) = (Ca::new(), Cluster::new(Kind::RaftKv, 1, &[]));
+    let first = &mut cluster.members[0];
+    ca.secure(first, 100);
+    first.flags.retain(|flag| !flag.starts_with("--peer-"));
+    for flag in ["listen-peer-urls", "initial-advertise-peer-urls"] {
+        first.set_flag(flag, &first.peer_url());
+    }
+    start(&mut cluster).await;
+    let first = &cluster.members[0];
+    let root = ca.sign(&fields("root", 2)).client(first, "root");
+    let stranger = Connection::new(&format!("127.0.0.1:{}", first.peer_port), START_LIMIT);
+    let mut served = Vec::new();
+    for path in all_rpcs().into_iter().filter(|path| !REPLICATION.contains(&&**path)) {
+        let response = stranger.call(&path, Bytes::new()).await;
+        if !response.is_err_and(|status| status.code() == Code::Unimplemented) {
+            served.push(path.rsplit('/').next().unwrap().to_owned());
+        }
+    }
+    served.sort();
+    assert_eq!(served, ["Join", "Part", "Progress", "Report", "Status"]);
+    let mut test = HealthRequest::default();
+    test.verify = true;
+    let refusal = stranger.call(REPORT, test.encode_to_vec().into()).await.unwrap_err();
+    assert_eq!(refusal.code(), Code::PermissionDenied);
+
+    let join = first.peer_url();
+    let second = cluster.add();
+    second.set_flag("join", &join);
+    second.start();
+    assert!(!second.ends().await.success() && second.log().contains(REFUSED), "{}", second.log());
+    assert_eq!(root.member_list(true).await.unwrap().members.len(), 1);
+
+    root.member_add(vec![second.peer_url()], false).await.unwrap();
+    second.start();
+    second.says("ready to serve", 0).await;
+    let is_heard = |member: &proto::members::MemberStatus| member.lag.is_some();
+    until("both respond", async || {
+        root.member_status().await.unwrap().members.iter().all(is_heard)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn certificate_of_a_shared_ca_has_the_rights_of_its_user_and_members_keep_working() {
+    let ca = Ca::new();
+    let mut cluster = secured(&ca, 2, &["--client-cert-auth"]);
+    start(&mut cluster).await;
+    let member = &cluster.members[0];
+    let alice = at_peer_port(member, &ca, &fields("alice", 3));
+    assert!(may_join(&alice, 1).await, "every client may add a member so far");
+    enable_auth(member, &ca).await;
+    assert!(!may_join(&alice, 2).await);
+    assert!(may_join(&at_peer_port(member, &ca, &fields("root", 4)), 3).await);
+
+    let mut without_host = fields("alice", 5);
+    without_host.subject_alt_names.clear();
+    let (user, peer) =
+        (at_peer_port(member, &ca, &without_host), at_peer_port(member, &ca, &fields("m2", 6)));
+    for path in REPLICATION {
+        let is_denied = async |by: &Connection| {
+            by.call(path, Bytes::new()).await.unwrap_err().code() == Code::PermissionDenied
+        };
+        assert!(is_denied(&user).await && !is_denied(&peer).await, "{path}");
+    }
+
+    // No user has the name in the members' certificates.
+    let restarted = &mut cluster.members[1];
+    restarted.kill();
+    let before = restarted.log().len();
+    restarted.start();
+    restarted.says("ready to serve", before).await;
+    ca.sign(&fields("root", 7)).client(restarted, "root").put("k", "v").await.unwrap();
+}
+
+#[tokio::test]
+async fn certificate_joins_without_a_user_only_by_an_allowed_name_or_a_ca_of_the_peers_alone() {
+    let (ca, of_peers) = (Ca::new(), Ca::new());
+    let below = ca.intermediate(9);
+    let both = ca.pem() + &of_peers.pem();
+    for (flag, bundle, callers) in [
+        ("--peer-cert-allowed-cn=m1,alice", ca.pem(), vec![(&ca, true)]),
+        ("--peer-cert-allowed-hostname=127.0.0.1", ca.pem(), vec![(&ca, true)]),
+        ("--peer-client-cert-auth", both, vec![(&of_peers, true), (&ca, false)]),
+        ("--peer-client-cert-auth", ca.pem() + &below.pem(), vec![(&below, false)]),
+    ] {
+        let mut cluster = secured(&ca, 1, &["--client-cert-auth", flag]);
+        let member = &mut cluster.members[0];
+        let path = member.folder.join("peers.crt");
+        fs::write(&path, bundle).unwrap();
+        member.set_flag("peer-trusted-ca-file", &path.to_string_lossy());
+        start(&mut cluster).await;
+        let member = &cluster.members[0];
+        enable_auth(member, &ca).await;
+        for ((issuer, is_member), number) in callers.into_iter().zip(10..) {
+            let caller = at_peer_port(member, issuer, &fields("alice", number.into()));
+            assert_eq!(may_join(&caller, number).await, is_member, "{flag} {number}");
+        }
+    }
+}
