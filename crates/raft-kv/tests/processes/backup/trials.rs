@@ -50,7 +50,7 @@ fn trial_serves_beside_its_cluster_and_never_uploads() {
         assert_prints(&in_trial(&source, &promote), false, &["trial restore"]);
         trial.signal(Signal::INT);
         assert!(trial.child.wait().unwrap().success());
-        assert!(!Path::new(source.split('\'').nth(1).unwrap()).exists());
+        assert!(!Path::new(source.split_whitespace().nth(1).unwrap()).exists());
 
         // Its directory stays a trial, also with the flags of a real member.
         later.members[0].start();
@@ -76,7 +76,8 @@ fn trial_of_a_snapshot_leaves_nothing() {
             Running::start(&[], &format!("snapshot restore --trial {}", save(&production)));
         let source = trial.prints("  source ").await;
         assert_prints(&in_trial(&source, "get key"), true, &["kept"]);
-        let folder = Path::new(source.split('\'').nth(1).unwrap()).ancestors().nth(2).unwrap();
+        let folder =
+            Path::new(source.split_whitespace().nth(1).unwrap()).ancestors().nth(2).unwrap();
         assert!(folder.join("data/member").exists());
         trial.signal(Signal::TERM);
         assert!(trial.child.wait().unwrap().success() && !folder.exists());
