@@ -165,7 +165,8 @@ impl ClusterDirectory {
     pub fn report(&self, written: &[PathBuf]) -> String {
         let mut text = String::new();
         for name in written {
-            text += &format!("wrote {}\n", self.dir.join(name).display());
+            text +=
+                &format!("wrote {}\n", quoting::one_line(&self.dir.join(name).to_string_lossy()));
         }
         if text.is_empty() { format!("{} is up to date.\n", self.dir.display()) } else { text }
     }

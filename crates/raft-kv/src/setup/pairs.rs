@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use quoting::{one_line, shell_word};
+
 use super::cluster_directory::ClusterDirectory;
 use super::files::{self, Files, with_sections_of};
 use super::given_settings::{self, COMMON};
@@ -76,9 +78,9 @@ impl Primary {
         format!(
             "\nInstall the bundles in {} again with --force, and restart those members one at a time.\n\
              Then make the standby follow:\n  source {}\n  raft-kv follow start {}\n",
-            self.directory.dir.display(),
-            standby.dir.join("admin/client.env").display(),
-            self.plan.endpoints()
+            one_line(&self.directory.dir.to_string_lossy()),
+            shell_word(standby.dir.join("admin/client.env")),
+            shell_word(self.plan.endpoints())
         )
     }
 }
