@@ -89,6 +89,15 @@ impl History {
         Some(self.get_base(newest).await.ok()?.manifest.authors())
     }
 
+    /// Returns whether the newest base is encrypted with an unknown key.
+    ///
+    /// # Errors
+    /// When the archive cannot be listed.
+    pub async fn has_unknown_key(&self) -> io::Result<bool> {
+        let Some(newest) = self.names::<BaseName>().await?.pop() else { return Ok(false) };
+        Ok(self.get_base(newest).await.is_err_and(|error| lacks_key(&error)))
+    }
+
     /// Lists all objects.
     ///
     /// # Errors

@@ -47,7 +47,7 @@ pub enum FollowCommand {
         #[arg(long, value_name = "URLS", value_delimiter = ',', requires_all = ["source_lost", "force"])]
         old_primary: Vec<String>,
     },
-    /// Make a standby an independent copy that accepts writes, while its source stays primary
+    /// Let a standby accept writes for a rehearsal, while its source stays primary
     Detach {
         /// Only show what would happen
         #[arg(long)]

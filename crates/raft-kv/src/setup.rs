@@ -16,6 +16,7 @@ mod programs;
 mod readiness;
 mod rebuilding;
 mod revocation;
+mod rights;
 mod settings;
 mod start;
 
@@ -67,6 +68,9 @@ pub enum Command {
         /// Also fail if a cluster has written to the archive
         #[arg(long)]
         unused: bool,
+        /// Also fail if the archive has only backups that these keys cannot read
+        #[arg(long, hide = true)]
+        key_file: Option<PathBuf>,
         /// Print the highest revision in the archive instead
         #[arg(long, hide = true)]
         revision: bool,
@@ -122,8 +126,8 @@ pub fn run(command: Command, global: &cli::Global) -> ExitCode {
         Command::CheckBackup { url, revision: true, .. } => {
             block_on(ArchiveFlags::of(url).highest_revision()).map(|it| it.to_string())
         }
-        Command::CheckBackup { url, unused, .. } => {
-            install::check_backup(&url, unused).map(|()| String::new())
+        Command::CheckBackup { url, unused, key_file, .. } => {
+            install::check_backup(&url, unused, key_file.as_deref()).map(|()| String::new())
         }
     };
     match report.and_then(crate::backup::print) {

@@ -1,16 +1,16 @@
 //! The command `setup app`.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft_kv_client::{Client, Error, Permission, PermissionType, prefix_range};
+use raft_kv_client::{Client, Error};
 
 use super::cluster_directory::{ClusterDirectory, Renewal, folder_of};
 use super::issued::Owner;
 use super::plan::Plan;
 use super::programs::Program;
 use super::revocation::send_revocations;
-use super::{bundle, issued};
+use super::rights::{Grant, Rights};
+use super::{bundle, issued, probe};
 
 /// Long enough for the first election of a cluster that has just been installed.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -26,27 +26,11 @@ pub struct Options {
     /// Program that uses the folder, which then has settings for it
     #[arg(long = "for", value_name = "PROGRAM")]
     program: Option<Program>,
-    /// Accept a prefix that overlaps another role's keys, or a user or role with other rights
+    /// Share keys with another application, or accept a user or role with other rights
     #[arg(long)]
     force: bool,
     #[command(flatten)]
     directory: ClusterDirectory,
-}
-
-/// The roles of a user, if that exists, and the permissions of all roles but `root`.
-#[derive(Default)]
-struct Rights {
-    roles: Option<Vec<String>>,
-    permissions: BTreeMap<String, Vec<Permission>>,
-}
-
-/// The rights that an application gets.
-#[derive(Debug, PartialEq)]
-enum Grant {
-    Nothing,
-    /// A role of its own, with this permission.
-    Prefix(Permission),
-    Root,
 }
 
 /// Creates the user, and only then writes its certificate. Returns a report.
@@ -69,17 +53,17 @@ pub fn run(options: &Options) -> Result<String, String> {
         }
         Some(Program::Patroni) | None => (
             Grant::of_prefix(&prefix),
-            format!("may read and write the keys that begin with {prefix}"),
+            format!("may read and write the keys that begin with {}", quoting::one_line(&prefix)),
         ),
     };
     let plan = directory.plan()?;
     let mut files = directory.client_files(&plan, name, Renewal::Never)?;
-    if let Some(file) = program.map(|it| it.file(&plan, name, &prefix)) {
+    if let Some(file) = program.map(|it| it.file(&plan, name, &prefix)).transpose()? {
         files.retain(|it| it.0 != file.0);
         files.push(file);
     }
     crate::backup::block_on(async {
-        create_user(&administrator(directory, &plan)?, options, &grant).await
+        create_user(&administrator(directory, &plan)?, options, &plan, &grant).await
     })?;
     let folder = directory.dir.join(folder_of(name));
     let next = match program.map(Program::places) {
@@ -100,7 +84,12 @@ fn administrator(directory: &ClusterDirectory, plan: &Plan) -> Result<Client, St
     bundle::client(&plan.endpoints(), &ca, &root, TIMEOUT)
 }
 
-async fn create_user(client: &Client, options: &Options, grant: &Grant) -> Result<(), String> {
+async fn create_user(
+    client: &Client,
+    options: &Options,
+    plan: &Plan,
+    grant: &Grant,
+) -> Result<(), String> {
     let Options { name, directory, .. } = options;
     let failed = |error: Error| {
         format!(
@@ -113,9 +102,19 @@ async fn create_user(client: &Client, options: &Options, grant: &Grant) -> Resul
                     run `raft-kv auth enable` first"
             .to_owned());
     }
-    let rights = Rights::read(client, name).await.map_err(failed)?;
+    if !plan.partners.is_empty()
+        && probe::is_detached(&client.follow_status().await.map_err(failed)?)
+    {
+        return Err(format!(
+            "the cluster of {} is a detached copy, and the primary would accept its certificates \
+             too. Test applications against a staging copy, as docs/production.md describes. For \
+             production, set --dir to the primary's directory, or promote this copy if that is lost",
+            directory.dir.display()
+        ));
+    }
+    let rights = Rights::read(client, name, applications(directory)?).await.map_err(failed)?;
     let has_others = rights.check(name, grant, options.force)?;
-    if rights.roles.is_none() {
+    if !rights.has_user() {
         require_earlier_keys_refused(directory, name).await?;
     }
     rights.complete(client, name, grant).await.map_err(failed)?;
@@ -127,6 +126,21 @@ async fn create_user(client: &Client, options: &Options, grant: &Grant) -> Resul
         ));
     }
     Ok(())
+}
+
+/// Returns a test of whether a user may have a certificate of this cluster or of its pair.
+fn applications(directory: &ClusterDirectory) -> Result<impl Fn(&str) -> bool, String> {
+    let (mut all, mut has_gap) =
+        (issued::all(directory)?, issued::of_lost_ca(directory)?.is_some());
+    match directory.family() {
+        Ok(family) => {
+            for (_, other) in &family[1..] {
+                all.extend(issued::all(other)?);
+            }
+        }
+        Err(_) => has_gap = true,
+    }
+    Ok(move |user: &str| has_gap || all.iter().any(|it| it.0 == Owner::Client(user.to_owned())))
 }
 
 /// Fails if a new user would give its rights to revoked certificates that a member still accepts. Warns
@@ -157,158 +171,4 @@ async fn require_earlier_keys_refused(
         ));
     }
     Ok(())
-}
-
-impl Grant {
-    fn of_prefix(prefix: &str) -> Grant {
-        let (key, range_end) = prefix_range(prefix.to_owned().into());
-        Grant::Prefix(Permission { perm_type: PermissionType::Readwrite.into(), key, range_end })
-    }
-
-    /// Returns the role that the user with this name gets.
-    fn role<'a>(&self, name: &'a str) -> Option<&'a str> {
-        match self {
-            Grant::Nothing => None,
-            Grant::Prefix(_) => Some(name),
-            Grant::Root => Some("root"),
-        }
-    }
-}
-
-fn overlaps(first: &Permission, second: &Permission) -> bool {
-    let has_start = |range: &Permission, other: &Permission| match &range.range_end[..] {
-        [] => range.key == other.key,
-        [0] => range.key <= other.key,
-        _ => range.key <= other.key && other.key < range.range_end,
-    };
-    has_start(first, second) || has_start(second, first)
-}
-
-impl Rights {
-    async fn read(client: &Client, name: &str) -> Result<Rights, Error> {
-        let mut rights = Rights::default();
-        if client.user_list().await?.users.iter().any(|user| user == name) {
-            rights.roles = Some(client.user_get(name).await?.roles);
-        }
-        for role in client.role_list().await?.roles.into_iter().filter(|it| it != "root") {
-            let permissions = client.role_get(&role).await?.perm;
-            rights.permissions.insert(role, permissions);
-        }
-        Ok(rights)
-    }
-
-    /// Decides whether a user may get these rights. Returns whether it has others too.
-    fn check(&self, name: &str, grant: &Grant, is_forced: bool) -> Result<bool, String> {
-        let (role, mut roles) = (grant.role(name), self.roles.iter().flatten());
-        let own = self
-            .permissions
-            .get(name)
-            .filter(|_| role == Some(name))
-            .map_or(&[][..], Vec::as_slice);
-        let is_wanted = |it: &Permission| matches!(grant, Grant::Prefix(wanted) if wanted == it);
-        let has_others =
-            roles.clone().any(|it| Some(it.as_str()) != role) || !own.iter().all(is_wanted);
-        let is_shared = |it: &Permission| match grant {
-            Grant::Nothing => false,
-            Grant::Prefix(wanted) => overlaps(it, wanted),
-            Grant::Root => true,
-        };
-        let is_granted = own.iter().any(is_wanted) || roles.any(|it| it == "root");
-        let shared =
-            self.permissions.iter().find(|(_, all)| !is_granted && all.iter().any(is_shared));
-        match (shared, grant) {
-            _ if is_forced => Ok(has_others),
-            _ if has_others => Err(format!(
-                "the user or role {name} exists with other rights, which the certificate would have \
-                 too; choose another name, or add --force"
-            )),
-            (None, _) => Ok(false),
-            (Some((role, _)), Grant::Root) => Err(format!(
-                "an API server needs the role root, so it could use the keys of the role {role} too; \
-                 give it a cluster of its own, or add --force"
-            )),
-            (Some((role, _)), _) => Err(format!(
-                "the prefix overlaps the keys of the role {role}; choose another --prefix, or add \
-                 --force to share them"
-            )),
-        }
-    }
-
-    /// Makes the changes that an earlier run has not made.
-    async fn complete(&self, client: &Client, name: &str, grant: &Grant) -> Result<(), Error> {
-        if let Grant::Prefix(wanted) = grant {
-            let present = self.permissions.get(name);
-            if present.is_none() {
-                client.role_add(name).await?;
-            }
-            if !present.is_some_and(|it| it.contains(wanted)) {
-                client.role_grant_permission(name, wanted.clone()).await?;
-            }
-        }
-        if self.roles.is_none() {
-            client.user_add(name, None).await?;
-        }
-        if let Some(role) = grant.role(name)
-            && !self.roles.iter().flatten().any(|it| it == role)
-        {
-            client.user_grant_role(name, role).await?;
-        }
-        Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn single_keys_and_open_ranges_overlap_only_the_keys_that_they_have() {
-        let range = |key: &'static str, end: &'static str| Permission {
-            key: key.into(),
-            range_end: end.into(),
-            ..Permission::default()
-        };
-        for (one, other, expected) in [
-            (range("b", ""), range("b", ""), true),
-            (range("b", ""), range("c", "d"), false),
-            (range("b", "\0"), range("c", "d"), true),
-            (range("d", "\0"), range("c", "d"), false),
-        ] {
-            assert_eq!([overlaps(&one, &other), overlaps(&other, &one)], [expected; 2], "{one:?}");
-        }
-    }
-
-    #[test]
-    fn rights_beyond_the_request_and_shared_keys_need_force() {
-        let (own, other) = (Grant::of_prefix("/shop/"), Grant::of_prefix("/cart/"));
-        let inside = Grant::of_prefix("/cart/items/");
-        for (roles, prefixes, grant, expected) in [
-            (None, "", &own, Ok(())),
-            (None, "cart=/cart/", &own, Ok(())),
-            (None, "cart=/cart/", &inside, Err("overlaps")),
-            (None, "cart=/cart/", &Grant::Nothing, Ok(())),
-            (None, "", &Grant::Root, Ok(())),
-            (None, "cart=/cart/", &Grant::Root, Err("cluster of its own")),
-            (Some("root"), "cart=/cart/", &Grant::Root, Ok(())),
-            (Some("root"), "", &own, Err("other rights")),
-            (Some("shop"), "shop=/shop/ cart=/", &own, Ok(())),
-            (Some("shop"), "shop=/shop/", &other, Err("other rights")),
-            (Some("shop"), "shop=/shop/", &Grant::Nothing, Err("other rights")),
-        ] {
-            let mut rights =
-                Rights { roles: roles.map(|it| vec![it.to_owned()]), ..Rights::default() };
-            for (role, prefix) in prefixes.split(' ').filter_map(|it| it.split_once('=')) {
-                let Grant::Prefix(permission) = Grant::of_prefix(prefix) else { unreachable!() };
-                rights.permissions.insert(role.to_owned(), vec![permission]);
-            }
-            let decided = rights.check("shop", grant, false);
-            let is_expected = match (&decided, expected) {
-                (Ok(has_others), Ok(())) => !has_others,
-                (Err(error), Err(part)) => error.contains(part),
-                _ => false,
-            };
-            assert!(is_expected, "{roles:?}, {prefixes}, {grant:?}: {decided:?}");
-            assert_eq!(rights.check("shop", grant, true), Ok(expected == Err("other rights")));
-        }
-    }
 }

@@ -4,7 +4,7 @@ use std::io::{self, Write as _};
 use std::net::{TcpListener, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 
-use archive::Archive;
+use archive::{Archive, Keys};
 use replica::FeatureLevel;
 use server::parsers::Revocations;
 use server::{DataDir, RestoreTarget};
@@ -89,8 +89,13 @@ pub fn run(options: &Options) -> Result<String, String> {
 }
 
 /// Checks that this process can write to an archive. Creates its last directory, as a member does.
-pub fn check_backup(url: &str, must_be_unused: bool) -> Result<(), String> {
-    let location = plan::location(url)?;
+/// With a `key_file`, also refuses the archive of another cluster, which has another key.
+pub fn check_backup(
+    url: &str,
+    must_be_unused: bool,
+    key_file: Option<&Path>,
+) -> Result<(), String> {
+    let (location, keys) = (plan::location(url)?, key_file.map(Keys::read).transpose()?);
     let failed = |error: io::Error| format!("cannot write to {location}: {error}");
     if let Some(directory) = location.directory() {
         whole_files::create_directory(directory, 0o700).map_err(failed)?;
@@ -100,8 +105,25 @@ pub fn check_backup(url: &str, must_be_unused: bool) -> Result<(), String> {
         if must_be_unused && !archive.histories().await.map_err(failed)?.is_empty() {
             return Err(format!("{location} already holds a backup"));
         }
+        if let Some(keys) = keys
+            && is_foreign(&archive.clone().with_keys(keys)).await.map_err(failed)?
+        {
+            return Err(format!(
+                "{location} holds the backup of another cluster, which this bundle's key cannot read"
+            ));
+        }
         archive.check_access().await.map_err(failed)
     })
+}
+
+async fn is_foreign(archive: &Archive) -> io::Result<bool> {
+    let histories = archive.histories().await?;
+    for name in &histories {
+        if !archive.history(name).has_unknown_key().await? {
+            return Ok(false);
+        }
+    }
+    Ok(!histories.is_empty())
 }
 
 impl Options {
@@ -180,7 +202,8 @@ impl Installation<'_> {
                 "This cluster is fenced, because the other one of its pair accepts writes. If the \
                  restored data is the\nbetter one, run `raft-kv follow fence` there, and `raft-kv follow \
                  promote --source-lost --force` here.\nOtherwise discard it, and make this cluster a standby: `raft-kv follow \
-                 restart {urls}`.\n"
+                 restart {}`.\n",
+                quoting::shell_word(urls)
             ),
             None if self.options.intent() == Intent::Restore && self.bundle.follower.is_some() => {
                 "This cluster accepts writes. If the other one of its pair may return as a primary, \
@@ -300,7 +323,13 @@ impl Installation<'_> {
 
     fn check_archive(&self) -> Result<(), String> {
         let Some(url) = &self.bundle.plan.backup_url else { return Ok(()) };
-        if self.run_as_service(&["setup", "check-backup", url.as_str()].map(str::to_owned))? {
+        // A restore of the archive checks the key itself, and may need only an earlier one.
+        let key = self.bundle.backup_key.as_deref().filter(|_| !self.options.restore);
+        let key = key.map(|it| self.temporary_key(it)).transpose();
+        let key = key.map_err(|it| cannot_write(Path::new("/tmp"), &it))?;
+        let mut arguments = ["setup", "check-backup", url.as_str()].map(str::to_owned).to_vec();
+        arguments.extend(key.iter().map(|it| format!("--key-file={}", it.path().display())));
+        if self.run_as_service(&arguments)? {
             return Ok(());
         }
         Err("the member could not write its backup, so nothing was installed. Mount the directory \
@@ -376,6 +405,11 @@ impl Installation<'_> {
         }
         // No earlier release has run this data of etcd, so no way back needs a lower level.
         dataset.source_level = dataset.source_level.filter(|it| *it != FeatureLevel::FIRST);
+        // A cluster without credentials for another is in no pair. Its snapshot is from elsewhere, as
+        // that of a staging copy is.
+        if !self.variables().iter().any(|it| it.0.starts_with("ETCD_FOLLOW")) {
+            dataset.standbys.clear();
+        }
         if self.other_primary.is_none() {
             dataset.expect_standbys(&self.bundle.partner_urls);
         }
@@ -426,9 +460,13 @@ impl Installation<'_> {
     }
 
     fn output_as_service(&self, arguments: &[String]) -> Result<Option<String>, String> {
-        let mut variables = settings::parse(&self.settings);
-        variables.extend(settings::parse(&self.overrides));
+        let mut variables = self.variables();
         variables.retain(|(name, _)| !name.starts_with("ETCD_") || *name == "ETCD_HOLD_UPGRADE");
         self.machine.run_as_service(arguments, &variables)
+    }
+
+    /// Returns the member's variables. Of two with one name, the later one applies.
+    fn variables(&self) -> Vec<(&str, &str)> {
+        [settings::parse(&self.settings), settings::parse(&self.overrides)].concat()
     }
 }

@@ -4,10 +4,11 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use proto::etcdserverpb::MemberListResponse;
-use proto::follow::State;
+use proto::follow::{self, State};
 use proto::members::StatusResponse;
 use raft_kv_client::HandshakeFailure;
 use raft_kv_client::transport::Endpoint;
+use replica::Ancestry;
 
 use super::bundle::{self, Bundle};
 use super::plan::Member;
@@ -57,14 +58,22 @@ pub fn other_primary(bundle: &Bundle) -> Option<String> {
             let client = bundle::client(urls, &bundle.ca, pair, 2 * TIMEOUT)?;
             client.follow_status().await.map_err(|error| error.to_string())
         });
-        // A standby is empty until `follow start`, and a detached one is a separate copy.
+        // A standby is empty until `follow start`.
         status.is_ok_and(|it| {
             matches!(it.state(), State::Primary | State::Promoted)
                 && it.revision > 1
-                && it.detached_revision == 0
+                && !is_detached(&it)
         })
     };
     bundle.partner_urls.iter().find(is_primary).cloned()
+}
+
+/// Returns whether a cluster of a pair is a detached copy, or a restore of one that has not become the
+/// primary since: by a promotion, or because a standby follows it.
+pub fn is_detached(status: &follow::StatusResponse) -> bool {
+    let is_independent = Ancestry::decode(&status.ancestry).is_some_and(|it| it.is_independent());
+    status.detached_revision > 0
+        || is_independent && status.state() == State::Primary && status.standbys.is_empty()
 }
 
 /// Returns whether a status shows that the cluster has had a leader.

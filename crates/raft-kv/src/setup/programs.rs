@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum as _;
+use quoting::{flag_line, for_terminal};
 
 use super::cluster_directory::folder_of;
 use super::files::{self, Files};
@@ -42,15 +43,16 @@ impl Program {
     }
 
     /// Returns the path of its file in the directory, and the text.
-    pub fn file(self, plan: &Plan, user: &str, prefix: &str) -> (PathBuf, String) {
+    pub fn file(self, plan: &Plan, user: &str, prefix: &str) -> Result<(PathBuf, String), String> {
         let ((name, place), folder) = (self.places(), folder_of(user));
         let at = Path::new(place).join(&folder).display().to_string();
         let list = |urls: String| {
             let hosts = urls.split(',').map(|it| it.trim_start_matches("https://"));
             serde_json::Value::from_iter(hosts).to_string()
         };
-        let (endpoints, quoted) =
-            (plan.endpoints_of_applications(), serde_json::Value::from(prefix));
+        let endpoints = plan.endpoints_of_applications();
+        // JSON leaves characters raw at which YAML ends a line, and so a comment.
+        let quoted = for_terminal(serde_json::Value::from(prefix).to_string().as_bytes());
         let settings = match self {
             Program::Prometheus => format!(
                 "scrape_configs:\n  - job_name: raft-kv-{:.8}\n    scheme: https\n    tls_config:\n      \
@@ -64,18 +66,21 @@ impl Program {
                  cert: {at}/client.crt\n  key: {at}/client.key\n",
                 list(endpoints)
             ),
-            Program::Kubernetes => format!(
-                "--etcd-servers={endpoints}\n--etcd-prefix={}\n--etcd-cafile={at}/ca.crt\n\
-                 --etcd-certfile={at}/client.crt\n--etcd-keyfile={at}/client.key\n",
-                prefix.trim_end_matches('/')
-            ),
+            Program::Kubernetes => [
+                flag_line("etcd-servers", &endpoints)?,
+                flag_line("etcd-prefix", prefix.trim_end_matches('/'))?,
+                flag_line("etcd-cafile", &format!("{at}/ca.crt"))?,
+                flag_line("etcd-certfile", &format!("{at}/client.crt"))?,
+                flag_line("etcd-keyfile", &format!("{at}/client.key"))?,
+            ]
+            .concat(),
         };
         let kept =
             if prefix.is_empty() { String::new() } else { format!("{PREFIX_LINE}{quoted}\n") };
-        (
+        Ok((
             folder.join(name),
             format!("# Written by `raft-kv setup`, for the folder {at}.\n{kept}{settings}"),
-        )
+        ))
     }
 }
 
@@ -87,8 +92,34 @@ pub fn refreshed(directory: &Path, plan: &Plan, user: &str) -> Result<Files, Str
         if let Some(text) = files::read_if_present(&path)? {
             let kept = text.lines().find_map(|it| it.strip_prefix(PREFIX_LINE));
             let prefix: Option<String> = kept.and_then(|it| serde_json::from_str(it).ok());
-            all.push(program.file(plan, user, prefix.as_deref().unwrap_or(program.prefix())));
+            let file = program.file(plan, user, prefix.as_deref().unwrap_or(program.prefix()));
+            all.push(file.map_err(|why| format!("move {} away: {why}", path.display()))?);
         }
     }
     Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::setup::plan::Member;
+
+    #[test]
+    fn prefix_adds_neither_a_flag_nor_a_line() {
+        let plan =
+            Plan::new(vec![Member::parse("m=fd00::1").unwrap()], None, String::new()).unwrap();
+        let lines = |program: Program, prefix: &str| {
+            let file = program.file(&plan, "user", prefix);
+            file.map(|it| it.1.split(['\n', '\r', '\u{85}', '\u{2028}']).count())
+        };
+        assert_eq!(lines(Program::Kubernetes, "/registry/"), Ok(8));
+        for prefix in ["/r\n--a=b", "/r --a=b", "/r\u{85}a: b", "/r\u{2028}a: b"] {
+            assert!(lines(Program::Kubernetes, prefix).is_err(), "{prefix:?}");
+            assert_eq!(
+                lines(Program::Patroni, prefix),
+                lines(Program::Patroni, "/r"),
+                "{prefix:?}"
+            );
+        }
+    }
 }

@@ -3,6 +3,7 @@
 mod later_years;
 mod lifetimes;
 mod restores;
+mod separation;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

@@ -49,6 +49,11 @@ impl Ancestry {
         self.0.is_trial
     }
 
+    /// Returns whether the data is from a trial, or from a detached copy that has not rejoined its source.
+    pub fn is_independent(&self) -> bool {
+        self.is_trial() || self.0.ancestors.iter().any(|it| it.is_left)
+    }
+
     /// Returns whether any earlier history is known.
     pub fn has_ancestors(&self) -> bool {
         !self.0.ancestors.is_empty()
@@ -68,7 +73,7 @@ impl Ancestry {
 
     /// Returns the relation of another history to this one.
     pub fn kinship(&self, other: &Ancestry) -> Kinship {
-        let is_independent = other.is_trial() || other.0.ancestors.iter().any(|it| it.is_left);
+        let is_independent = other.is_independent();
         if self.id() == 0 || other.id() == 0 {
             Kinship::Unknown
         } else if self.kin().any(|own| other.kin().any(|id| id == own)) {

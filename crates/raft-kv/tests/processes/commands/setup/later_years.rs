@@ -46,7 +46,7 @@ impl Site {
         isolated("cp").args(["-rL", from, to]).current_dir(self.0.path()).succeeds();
     }
 
-    fn url(&self, name: &str) -> String {
+    pub(super) fn url(&self, name: &str) -> String {
         let settings = self.read(&format!("{name}/etc/raft-kv/member/member.env"));
         let line = settings.lines().find(|it| it.starts_with("ETCD_ADVERTISE_CLIENT")).unwrap();
         line.split('\'').nth(1).unwrap().to_owned()
@@ -156,8 +156,8 @@ fn restored_snapshot_keeps_revocations_quotas_rates_and_standbys() {
     site.prints(ADMIN, "snapshot save without-standby.db", true, "");
     let archive = format!("--backup-url=file://{}", site.path("archive-2").display());
     let standby = format!("cluster {} --standby-of raft-kv-cluster {archive}", member("s1"));
-    site.copy("raft-kv-cluster/m1.bundle", "first.bundle");
     site.setup(&format!("{standby} --dir standby"), true, "follow start");
+    site.copy("raft-kv-cluster/m1.bundle", "first.bundle");
     site.setup("install standby/s1.bundle --root s1 --new", true, "founds");
     let s1 = site.start("s1");
     site.prints("standby/admin", &format!("follow start {}", site.url("m1")), true, "Following");
@@ -173,7 +173,9 @@ fn restored_snapshot_keeps_revocations_quotas_rates_and_standbys() {
     site.prints(ADMIN, "backup now", true, "");
     site.prints(ADMIN, "backup export exported.db", true, "");
 
-    // This bundle knows neither the revocation nor the standby.
+    // This bundle knows neither the revocation nor the standby's cluster id.
+    let status = String::from_utf8(site.client(ADMIN, "follow status").stdout).unwrap();
+    let listed = status.lines().find(|it| it.starts_with("standby:")).unwrap();
     for file in ["saved", "exported"] {
         drop(m1);
         let words = format!("install first.bundle --root {file} --force --snapshot {file}.db");
@@ -182,7 +184,7 @@ fn restored_snapshot_keeps_revocations_quotas_rates_and_standbys() {
         site.prints(SHOP, "put /shop/second 2", false, "quota");
         site.prints(ADMIN, "user limit", true, "777");
         site.prints("stolen", "member list", false, REJECTED);
-        site.prints(ADMIN, "follow status", true, &site.url("s1"));
+        site.prints(ADMIN, "follow status", true, listed);
     }
     drop(m1);
     let words = "install raft-kv-cluster/m1.bundle --root early --force --snapshot";
