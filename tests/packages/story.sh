@@ -239,12 +239,24 @@ rehearsals_leave_production_alone() {
     administer raft-kv-standby
     step detach
     raft-kv put /secret rehearsal
+    fails_with "is a detached copy" "$program" setup app shop --dir raft-kv-standby
     application_works
     step reattach
     step verify
     [ "$(raft-kv get /secret --print-value-only)" = hidden ]
     administer raft-kv-cluster
     [ "$(raft-kv backup list | grep -c ^history)" = 1 ]
+}
+
+staging_copy_leaves_production_alone() {
+    add_machine 21
+    step staging
+    as raft-kv-staging/app-shop put /shop/staging test
+    [ -z "$(as raft-kv-cluster/admin get /shop/staging)" ]
+    step refresh-staging
+    wait_until as raft-kv-staging/app-shop put /shop/refreshed test
+    [ -z "$(as raft-kv-staging/admin get /shop/staging)" ]
+    power_off m21
 }
 
 install_at_the_standby() {
@@ -344,6 +356,7 @@ chapters=(
     settings_travel_in_the_bundles
     standby_follows
     rehearsals_leave_production_alone
+    staging_copy_leaves_production_alone
     lost_machine_is_replaced_and_locked_out
     certificates_are_renewed_and_revoked_without_a_restart
     lost_folder_is_rebuilt
