@@ -5,7 +5,7 @@ import { test } from "node:test";
 import { alter, confirm, go, openConsole, press, see, seeNo } from "./support/browser.js";
 import { BINARY, Cluster } from "./support/cluster.js";
 
-const ARCHIVE = "--backup-url=file://DIRECTORY/archive";
+const ARCHIVE = ["--backup-url=file://DIRECTORY/archive", "--backup-unencrypted"];
 
 /** @param {import("./support/cluster.js").Member} member @param {string} flag */
 async function restartWith(member, flag) {
@@ -15,7 +15,7 @@ async function restartWith(member, flag) {
 }
 
 test("restorable times come from the leader, and followers that cannot back up are named", async (t) => {
-  const cluster = await Cluster.start(t, 3, [ARCHIVE]);
+  const cluster = await Cluster.start(t, 3, ARCHIVE);
   const leader = await cluster.leader();
   const [own, other] = cluster.members.filter((member) => member !== leader);
   const page = await openConsole(t, own.url);
@@ -37,7 +37,7 @@ test("restorable times come from the leader, and followers that cannot back up a
 });
 
 test("follower's page shows the backup although the browser cannot reach the leader", async (t) => {
-  const cluster = await Cluster.start(t, 3, [ARCHIVE]);
+  const cluster = await Cluster.start(t, 3, ARCHIVE);
   const leader = await cluster.leader();
   const [follower] = cluster.members.filter((member) => member !== leader);
   const page = await openConsole(t, follower.url);
@@ -53,7 +53,7 @@ test("follower's page shows the backup although the browser cannot reach the lea
 });
 
 test("encryption key and lost history are shown", async (t) => {
-  const cluster = await Cluster.start(t, 1, [ARCHIVE]);
+  const cluster = await Cluster.start(t, 1, ARCHIVE);
   const [member] = cluster.members;
   const page = await openConsole(t, member.url);
   await cluster.put("first", "x");
@@ -68,7 +68,7 @@ test("encryption key and lost history are shown", async (t) => {
 });
 
 test("gaps and cleanup errors fit a narrow screen, and an older leader is explained", async (t) => {
-  const cluster = await Cluster.start(t, 1, [ARCHIVE]);
+  const cluster = await Cluster.start(t, 1, ARCHIVE);
   const page = await openConsole(t, cluster.members[0].url);
   await page.setViewportSize({ width: 375, height: 800 });
   const { status } = await cluster.call("raftkv/backup/coverage", {});
@@ -110,7 +110,7 @@ test("ambiguous time shows its candidates, and one can be chosen", async (t) => 
 });
 
 test("failing backup replaces Healthy on every page", async (t) => {
-  const cluster = await Cluster.start(t, 1, [ARCHIVE]);
+  const cluster = await Cluster.start(t, 1, ARCHIVE);
   const page = await openConsole(t, cluster.members[0].url);
   await see(page, ".stat", /Backup\s*Up to date/);
   renameSync(`${cluster.directory}/archive`, `${cluster.directory}/moved`);

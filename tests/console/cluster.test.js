@@ -114,6 +114,7 @@ test("alarm, quota, backup and certificate expiry are shown", async (t) => {
   const cluster = await Cluster.start(t, 1, [
     "--quota-backend-bytes=2000000",
     "--backup-url=file://DIRECTORY/archive",
+    "--backup-unencrypted",
   ]);
   const [member] = cluster.members;
   const page = await openConsole(t, member.url);

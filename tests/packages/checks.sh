@@ -92,6 +92,7 @@ ETCD_LISTEN_CLIENT_URLS=http://$address:2379,unix:///run/raft-kv/client.sock
 ETCD_ADVERTISE_CLIENT_URLS=http://$1:2379
 ETCD_INITIAL_CLUSTER=m1=https://m1:2380,m2=https://m2:2380,m3=https://m3:2380
 ETCD_BACKUP_URL=file:///srv/archive
+ETCD_BACKUP_UNENCRYPTED=true
 EOF
     # A forbidden system call ends the member here, so that none goes unnoticed.
     on "$1" 'install -D --mode=644 /dev/stdin /etc/systemd/system/raft-kv.service.d/test.conf' <<EOF

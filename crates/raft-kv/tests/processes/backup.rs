@@ -1,6 +1,7 @@
 //! Continuous backup and snapshots, and the data that is restored from them.
 
 mod directory;
+mod encryption;
 mod health;
 mod restored;
 mod revisions;

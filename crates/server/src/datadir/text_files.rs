@@ -29,13 +29,16 @@ const ADVERTISED_TITLE: &str = "raft-kv advertised 1\n";
 pub const FORCED: &str = "FORCED";
 /// The contents of that file after a restore of several members. Otherwise it is empty.
 pub const RESTORED: &str = "restored\n";
-/// The file that says that the member has founded or taken over a cluster with `--root-password`,
-/// and has not yet seen authentication enabled.
+/// The file that says that `--root-password` applies, because the member was founded with that flag,
+/// restored or taken over, and has not been ready since.
 pub const UNPROTECTED: &str = "UNPROTECTED";
 /// The file that names the directory of the archive that the member has last opened.
 const ARCHIVE: &str = "ARCHIVE";
+/// The file that says that the member has no archive in clear to continue.
+const NEEDS_KEY: &str = "NEEDS_KEY";
 /// The text files of a member. Each begins with `raft-kv`.
-pub(super) const TEXT_FILES: [&str; 5] = [MEMBERS, UNFINISHED, ADVERTISED, UNPROTECTED, ARCHIVE];
+pub(super) const TEXT_FILES: [&str; 6] =
+    [MEMBERS, UNFINISHED, ADVERTISED, UNPROTECTED, ARCHIVE, NEEDS_KEY];
 
 /// Reads the members of the cluster; `None` if the directory has no list.
 ///
@@ -103,9 +106,26 @@ fn archive_text(archive: &Path) -> String {
 /// # Errors
 /// The system's error.
 pub fn set_unprotected(path: &Path, is_unprotected: bool) -> io::Result<()> {
-    let file = path.join(UNPROTECTED);
-    match (is_unprotected, file.exists()) {
-        (true, _) => write_synced(&file, "raft-kv has yet to apply --root-password\n")?,
+    set_marker(path, UNPROTECTED, "raft-kv has yet to apply --root-password\n", is_unprotected)
+}
+
+/// Returns whether the directory has the file `NEEDS_KEY`.
+pub fn needs_key(path: &Path) -> bool {
+    path.join(NEEDS_KEY).exists()
+}
+
+/// Creates or removes that file, durably.
+///
+/// # Errors
+/// The system's error.
+pub fn set_needs_key(path: &Path, needs_key: bool) -> io::Result<()> {
+    set_marker(path, NEEDS_KEY, "raft-kv has no archive in clear\n", needs_key)
+}
+
+fn set_marker(path: &Path, name: &str, text: &str, is_set: bool) -> io::Result<()> {
+    let file = path.join(name);
+    match (is_set, file.exists()) {
+        (true, _) => write_synced(&file, text)?,
         (false, true) => fs::remove_file(file)?,
         (false, false) => return Ok(()),
     }

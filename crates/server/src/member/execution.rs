@@ -12,12 +12,13 @@ use crate::base::urls::Url;
 use crate::datadir::etcd_files::EtcdFiles;
 use crate::datadir::exclusion;
 use crate::datadir::layout::{DataDir, has_log};
-use crate::datadir::text_files::{FORCED, set_unprotected};
+use crate::datadir::text_files::{FORCED, needs_key, set_needs_key, set_unprotected};
 use crate::member::cancel::{Cancelled, unless_cancelled};
 use crate::member::plan::{Action, Joining};
 use crate::member::start_error::StartError;
 use crate::member::{
-    discovery, join, moving, new_cluster, one_cluster, registry, root_password, takeover,
+    backup_key, discovery, join, moving, new_cluster, one_cluster, registry, root_password,
+    takeover,
 };
 use crate::net::addresses::PeerAddresses;
 use crate::net::connections::accept::LimitedListener;
@@ -45,13 +46,16 @@ pub(super) struct Execution<'a> {
     /// The lock of the directory, once it is held.
     pub(super) locked: Option<LockedDisk<FileDisk>>,
     pub(super) cancelled: Cancelled<'a>,
-    /// Whether the member founds its cluster with a root password.
-    pub(super) protects: bool,
+    /// Whether the member founds its cluster.
+    pub(super) founds: bool,
 }
 
 impl Execution<'_> {
     /// Returns the member's cluster, and its ports.
     pub(super) fn run(&mut self, action: Action) -> Result<(Cluster, Sockets), StartError> {
+        if self.locked.is_some() && needs_key(&self.dir.files) {
+            backup_key::require_choice(self.config)?;
+        }
         match action {
             Action::Found(founders) => {
                 self.compare_urls(founders.unresolved)?;
@@ -88,8 +92,13 @@ impl Execution<'_> {
             exclusion::set_aside(&locked, random_u64()?).map_err(at)?;
         }
         if !has_log(&self.dir.files).map_err(at)? {
-            set_unprotected(&self.dir.files, self.protects).map_err(at)?;
+            // A standby gets its users from its source.
+            let Config { auth, follow, .. } = self.config;
+            let protects = self.founds && auth.root_password.is_some() && follow.urls.is_empty();
+            set_unprotected(&self.dir.files, protects).map_err(at)?;
+            set_needs_key(&self.dir.files, self.founds).map_err(at)?;
         }
+        backup_key::note_choice(self.config, &self.dir.files);
         if !self.config.bootstrap.forces_new_cluster {
             let _ = fs::remove_file(self.dir.files.join(FORCED));
         }
@@ -105,6 +114,7 @@ impl Execution<'_> {
             _ => StartError::Takeover { path: self.dir.root.clone(), error },
         };
         root_password::read(self.config)?;
+        backup_key::require_choice(self.config)?;
         let etcd = EtcdFiles::open(self.dir).map_err(failed)?;
         let sockets = self.bind(&Cluster::default())?;
         let cluster =
@@ -114,26 +124,32 @@ impl Execution<'_> {
     }
 
     fn found(&mut self, cluster: Cluster) -> Result<(Cluster, Sockets), StartError> {
-        // A standby gets its users from its source.
-        self.protects =
-            root_password::read(self.config)?.is_some() && self.config.follow.urls.is_empty();
+        root_password::read(self.config)?;
         let sockets = self.bind(&cluster)?;
-        if !self.config.bootstrap.is_advertised && cluster.first.len() == 1 {
-            return Ok((cluster, sockets));
+        if self.config.bootstrap.is_advertised || cluster.first.len() != 1 {
+            self.check_unknown(&cluster, &sockets)?;
         }
+        // Only now, because a wiped member needs other advice.
+        backup_key::require_choice(self.config)?;
+        self.founds = true;
+        Ok((cluster, sockets))
+    }
+
+    /// Refuses a founder of whom another member knows an earlier log.
+    fn check_unknown(&self, cluster: &Cluster, sockets: &Sockets) -> Result<(), StartError> {
         let search = async {
             let limited = |port: &Port| {
                 LimitedListener::new(port.try_clone()?, ConnectionKind::Peers, &sockets.files)
             };
             let peers: Vec<_> =
                 sockets.listeners.peers.iter().map(limited).collect::<io::Result<_>>()?;
-            io::Result::Ok(founding::find_witness(&peers, &cluster, &self.addresses).await)
+            io::Result::Ok(founding::find_witness(&peers, cluster, &self.addresses).await)
         };
         if let Some(witness) = self.wait(search)?? {
             let why = exclusion::already_bootstrapped(&self.dir.root, witness.url.as_ref());
             return Err(StartError::Excluded(why));
         }
-        Ok((cluster, sockets))
+        Ok(())
     }
 
     fn discover(

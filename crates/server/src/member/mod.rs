@@ -1,5 +1,6 @@
 //! The process of a member: how it starts, runs and stops.
 
+mod backup_key;
 mod cancel;
 mod discovery;
 mod execution;

@@ -8,7 +8,7 @@ use crate::member::new_cluster::first_term;
 use crate::settings::Config;
 use crate::settings::bootstrap::founders;
 use crate::settings::flags::{self, Invocation};
-use replica::{Dataset, Pace, found_cluster};
+use replica::{Dataset, FeatureLevel, Pace, found_cluster};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 use wal::{FileDisk, Lockable as _, LockedDisk};
@@ -128,6 +128,9 @@ pub(super) fn fill_part(
     let log = (cluster.identity(), wal::Options::default());
     let files = WriteBehind::start(locked.disk().clone())?;
     let founders = cluster.first.clone();
+    // Data of etcd has the first level. Other data may have been archived in clear.
+    let is_new = dataset.source_level.is_none_or(|it| it == FeatureLevel::FIRST);
+    text_files::set_needs_key(&path, is_new)?;
     let known = found_cluster((&locked, files), log, founders, dataset, first_term(), pace)?;
     // A --force-new-cluster that has stayed in the flags would expel the other founders.
     if cluster.first.len() > 1 {

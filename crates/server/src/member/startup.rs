@@ -11,7 +11,7 @@ use crate::member::open_data::open_data;
 use crate::member::plan::{Plan, plan};
 use crate::member::running::{Loss, Running};
 use crate::member::start_error::StartError;
-use crate::member::{moving, root_password, threads};
+use crate::member::{backup_key, moving, root_password, threads};
 use crate::net::addresses::PeerAddresses;
 use crate::net::key_material::KeyMaterial;
 use crate::node::exit::{Exit, Halt};
@@ -98,7 +98,7 @@ impl Planned {
             addresses,
             locked,
             cancelled,
-            protects: false,
+            founds: false,
         };
         let (cluster, sockets) = execution.run(action)?;
         let locked = execution.prepare_directory(plan.sets_aside)?;
@@ -145,6 +145,7 @@ fn wait_until_ready(
         running.stop().free_later();
         return Err(if *is_removed.borrow() { removed } else { StartError::Cancelled });
     }
+    backup_key::note_no_archive(&running.service);
     running.announce_ready();
     Ok(running)
 }

@@ -33,7 +33,7 @@ impl KeyMaterial {
     /// # Errors
     /// The first file that cannot be used, and why.
     pub fn load(config: &Config) -> Result<KeyMaterial, String> {
-        let key_file = config.backup.as_ref().and_then(|backup| backup.key_file.as_deref());
+        let key_file = config.backup.as_ref().and_then(|backup| backup.key_file());
         let source = Some(config.follow.certificate_files.clone()).filter(|it| !it.is_empty());
         Ok(KeyMaterial {
             source: source.map(SourceCertificates).map(Reloadable::load).transpose()?,

@@ -16,10 +16,28 @@ use std::time::Duration;
 pub struct BackupConfig {
     /// The archive.
     pub location: Location,
-    /// The file with the keys that encrypt it.
-    pub key_file: Option<PathBuf>,
+    /// Whether it is encrypted.
+    pub encryption: Encryption,
     /// The interval and the retention.
     pub schedule: Schedule,
+}
+
+/// The operator's choice about encrypting the archive.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Encryption {
+    /// `--backup-key-file`, which takes precedence.
+    KeyFile(PathBuf),
+    /// `--backup-unencrypted`.
+    Declined,
+    /// Neither, which only continues an archive in clear.
+    Undecided,
+}
+
+impl BackupConfig {
+    /// Returns the file with the keys that encrypt the archive.
+    pub fn key_file(&self) -> Option<&Path> {
+        if let Encryption::KeyFile(path) = &self.encryption { Some(path) } else { None }
+    }
 }
 
 /// Reads the flags; `None` without `--backup-url`.
@@ -57,7 +75,11 @@ pub fn backup_config(
             "--backup-url is inside --data-dir, and is lost with it; use another disk".to_owned(),
         );
     }
-    let key_file = given.given("backup-key-file").map(PathBuf::from);
+    let encryption = match given.given("backup-key-file") {
+        Some(path) => Encryption::KeyFile(path.into()),
+        None if given.is_on("backup-unencrypted") => Encryption::Declined,
+        None => Encryption::Undecided,
+    };
     let segment_bytes_max = (memory_limit / 64).min(BACKUP_SEGMENT_BYTES as u64) as usize;
     let schedule = Schedule { segment_bytes_max, ..schedule(given)? };
     if memory_limit < BACKUP_MEMORY_LIMIT_MIN {
@@ -72,7 +94,7 @@ pub fn backup_config(
             short.as_secs()
         ));
     }
-    Ok(Some(BackupConfig { location, key_file, schedule }))
+    Ok(Some(BackupConfig { location, encryption, schedule }))
 }
 
 fn schedule(given: &Flags) -> Result<Schedule, ConfigError> {

@@ -232,6 +232,8 @@ pub static FLAGS: &[Flag] = &[
         "",
         "file from `raft-kv backup keygen`; its first key encrypts the archive, and all decrypt",
     ).own(),
+    served("backup-unencrypted", "", "let a new archive be in clear if there is no --backup-key-file")
+        .off().own(),
     served(
         "backup-verify-interval",
         "1h",
@@ -427,8 +429,8 @@ pub static FLAGS: &[Flag] = &[
     served(
         "root-password",
         "",
-        "enable authentication with this password for the user root, if this start founds the \
-         cluster or takes over etcd's data",
+        "password of the user root, with which a founded, restored or taken-over cluster enables \
+         authentication; while that is off, the member serves no client",
     ).own(),
     served("root-password-file", "", "file whose first line is the value of --root-password").own(),
     served("log-level", "info", "minimum log level: debug, info, warn or error"),

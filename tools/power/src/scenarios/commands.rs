@@ -116,7 +116,7 @@ fn restore(site: &mut Site<'_>, words: &str) -> Result<Option<Check>> {
 /// Starts a member with data and an archive in `source`, which has no power cut.
 fn start_source(site: &mut Site<'_>) -> Result<(History, Member)> {
     run("rm -rf source; mkdir -m 777 source")?;
-    let url = format!("--backup-url=file://{HOME}/source/archive");
+    let url = format!("--backup-url=file://{HOME}/source/archive --backup-unencrypted");
     let (history, member) = (History::default(), Member::at(site, 1, "source/data", &url)?);
     let member = member.serving(site)?;
     history.write(site, &member.client, Load { lens: &[50, 40_000], ..Load::SMALL })?;

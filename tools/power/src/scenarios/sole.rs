@@ -106,7 +106,7 @@ pub fn full_disk(site: &mut Site<'_>) -> Result<Option<Check>> {
 
 /// Continuous backup to a second disk.
 pub fn archive(site: &mut Site<'_>) -> Result<Option<Check>> {
-    let url = format!("--backup-url=file://{HOME}/disk1/archive");
+    let url = format!("--backup-url=file://{HOME}/disk1/archive --backup-unencrypted");
     site.begin()?;
     let (history, member) = (History::default(), Member::on_disk(site, 0, &url)?.serving(site)?);
     for _ in 0..3 {

@@ -180,6 +180,11 @@ impl Member {
             command = outer;
         }
         command.args(&self.flags);
+        // Most tests of backups need no key. Other programs lack this flag.
+        let has = |start| self.flags.iter().any(|flag| flag.starts_with(start));
+        if self.program.is_none() && has("--backup-url") && !has("--backup-unencrypted") {
+            command.arg("--backup-unencrypted");
+        }
         command
     }
 

@@ -1,0 +1,53 @@
+//! Keeps a member from beginning an archive in clear, unless `--backup-unencrypted` asks for that.
+//!
+//! The data directory decides, because the archive may be unreachable. Its file `NEEDS_KEY` says that
+//! the member has no archive in clear. A directory without it may be from an earlier release, a
+//! restore or a join, and must continue its cluster's archive.
+
+use crate::datadir::text_files::{needs_key, set_needs_key};
+use crate::member::start_error::StartError;
+use crate::node::shared::Shared;
+use crate::settings::backup::Encryption;
+use crate::settings::{Config, ConfigError};
+use raft::Index;
+use std::path::Path;
+
+/// Refuses a backup with neither of the two flags, for a member that has no archive in clear.
+pub(super) fn require_choice(config: &Config) -> Result<(), StartError> {
+    if !config.backup.as_ref().is_some_and(|it| it.encryption == Encryption::Undecided) {
+        return Ok(());
+    }
+    Err(StartError::Config(ConfigError::Conflict(
+        "--backup-url would upload all values and password hashes in clear. Run `raft-kv backup \
+         keygen FILE`, keep a copy of that file, and give it to every member with \
+         --backup-key-file; or add --backup-unencrypted"
+            .to_owned(),
+    )))
+}
+
+/// Records the choice in the flags of a member with a log, before it uploads.
+pub(super) fn note_choice(config: &Config, files: &Path) {
+    let has_key = match config.backup.as_ref().map(|it| &it.encryption) {
+        Some(Encryption::KeyFile(_)) => true,
+        Some(Encryption::Declined) => false,
+        Some(Encryption::Undecided) | None => return,
+    };
+    record(files, has_key);
+}
+
+/// Records that a member which has caught up has no archive at all. A restore and a forced new
+/// cluster forget that they had one, so they prove nothing.
+pub(super) fn note_no_archive(service: &Shared) {
+    let cluster = service.published.load().cluster.clone();
+    let has_had_none = cluster.archived == Index(0) && cluster.members.refoundings() == 0;
+    if service.config.backup.is_none() && has_had_none {
+        record(&service.setup.dir.files, true);
+    }
+}
+
+fn record(files: &Path, is_needed: bool) {
+    if needs_key(files) != is_needed {
+        // A full disk must not prevent the start. The next one retries.
+        let _ = set_needs_key(files, is_needed);
+    }
+}
