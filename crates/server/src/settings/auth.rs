@@ -13,6 +13,10 @@ const DEFAULT_TTL: Duration = Duration::from_secs(300);
 /// The cost of bcrypt unless the flag has a valid one, as in etcd.
 const DEFAULT_COST: u32 = 10;
 
+/// The flags that name root's password. An empty value does not stand for an absent one, because a
+/// missing Secret or shell variable would then leave the cluster open.
+pub(super) const PASSWORD_FLAGS: [&str; 2] = ["root-password", "root-password-file"];
+
 /// The tokens that a member issues and accepts.
 #[derive(Clone, Debug)]
 pub enum TokenKind {
@@ -98,6 +102,11 @@ impl AuthSettings {
             bcrypt_cost: valid_cost.unwrap_or(DEFAULT_COST),
             uses_certificates: given.is_on("client-cert-auth"),
             root_password: match (given.value("root-password"), given.value("root-password-file")) {
+                ("", "") if PASSWORD_FLAGS.iter().any(|it| given.given(it).is_some()) => {
+                    let why = "--root-password or --root-password-file is empty; set the flag, its \
+                               variable or its Secret, or remove it to serve without a password";
+                    return Err(why.to_owned());
+                }
                 ("", "") => None,
                 (text, "") => Some(RootPassword::Text(text.to_owned())),
                 (_, path) => Some(RootPassword::File(path.into())),

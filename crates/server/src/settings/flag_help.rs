@@ -64,7 +64,7 @@ pub fn help() -> String {
     text
 }
 
-fn lists(names: &str, flag: &str) -> bool {
+pub(super) fn lists(names: &str, flag: &str) -> bool {
     names.split(' ').any(|name| match name.strip_suffix('*') {
         Some(prefix) => flag.starts_with(prefix),
         None => flag == name,

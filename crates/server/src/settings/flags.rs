@@ -3,7 +3,9 @@
 //!
 //! This file reads names and syntax; the meaning of a value is in [`crate::settings`].
 
+use crate::settings::auth::PASSWORD_FLAGS;
 use crate::settings::file::ConfigFile;
+use crate::settings::flag_help::lists;
 use crate::settings::flag_names::{self, current_name, find, nearest, retired};
 use crate::settings::flag_table::{RETIRED, Use, ValueType};
 use raft_kv_client::transport::refuse_credentials;
@@ -11,6 +13,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 pub use crate::settings::flag_help::help;
+
+/// The flags that protect a member, and that a configuration file may therefore not override.
+const SECURITY: &str = "cert-file key-file trusted-ca-file client-* auto-tls peer-cert-* peer-key-file \
+    peer-trusted-ca-file peer-client-* peer-crl-file peer-auto-tls cipher-suites tls-* auth-token \
+    root-password* host-whitelist backup-key-file";
 
 /// The action that a command line asks for.
 #[derive(Debug, PartialEq, Eq)]
@@ -220,6 +227,7 @@ fn complete(
     let path = path.or(in_environment.map(|(_, path)| path)).filter(|path| !path.is_empty());
     if let Some(path) = path {
         let file = ConfigFile::read(path, &mut given.warnings).map_err(FlagError::File)?;
+        check_no_protection_is_lost(&file, &given, &environment)?;
         override_with(file, &mut given, &mut by_old_name, &mut environment);
     }
     read_environment(&mut given, &mut by_old_name, environment)?;
@@ -229,6 +237,34 @@ fn complete(
         Err(error) if given.file.is_some() => Err(FlagError::File(given.locate(&error))),
         Err(error) => Err(error),
     }
+}
+
+/// Refuses a flag or variable of [`SECURITY`] whose value the file would change or drop. A default
+/// value asks for no protection.
+fn check_no_protection_is_lost(
+    file: &ConfigFile,
+    given: &Flags,
+    environment: &[(String, String)],
+) -> Result<(), FlagError> {
+    let flags = given.values.iter().map(|(name, value)| (format!("--{name}"), find(name), value));
+    let variables = environment.iter().map(|(variable, value)| {
+        (variable.clone(), flag_name(variable).and_then(|name| find(&name)), value)
+    });
+    for (source, flag, value) in flags.chain(variables) {
+        let Some(flag) = flag.filter(|it| lists(SECURITY, it.name)) else { continue };
+        let in_file = file.values().find(|(name, _)| *name == flag.name).map(|(_, value)| value);
+        let is_overridden = flag.is_in_etcd || in_file.is_some();
+        let equals = |other: &str| flag.kind.normalize(other) == flag.kind.normalize(value);
+        let is_kept = equals(flag.default) || in_file.as_deref().is_some_and(equals);
+        if is_overridden && !is_kept && !value.is_empty() {
+            return Err(FlagError::File(format!(
+                "the configuration file {} would override {source}, which protects this member; move \
+                 its value into the file, or remove it",
+                file.path()
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Replaces the flags and variables with the settings of a file, as etcd does, and warns of them.
@@ -278,7 +314,13 @@ fn read_environment(
     environment: impl IntoIterator<Item = (String, String)>,
 ) -> Result<(), FlagError> {
     for (variable, value) in environment {
-        let Some(name) = flag_name(&variable).filter(|_| !value.is_empty()) else { continue };
+        let Some(name) = flag_name(&variable) else { continue };
+        if value.is_empty() {
+            if let Some(flag) = PASSWORD_FLAGS.into_iter().find(|it| *it == name) {
+                given.values.entry(flag).or_default();
+            }
+            continue;
+        }
         if let Some(current) = current_name(&name) {
             by_old_name.entry(current).or_insert(value);
             continue;

@@ -248,6 +248,45 @@ fn file_overrides_the_flags_of_etcd_and_keeps_the_others() {
 }
 
 #[test]
+fn security_setting_that_the_file_would_override_is_refused() {
+    let file = "peer-transport-security:\n  auto-tls: true\nroot-password: a";
+    for (variable, value, is_refused) in [
+        ("ETCD_CLIENT_CERT_AUTH", "true", true),
+        ("ETCD_TRUSTED_CA_FILE", "ca.crt", true),
+        ("ETCD_PEER_CERT_ALLOWED_CN", "member", true),
+        ("ETCD_ROOT_PASSWORD", "hunter2", true),
+        ("ETCD_ROOT_PASSWORD", "a", false),
+        ("ETCD_ROOT_PASSWORD_FILE", "kept", false),
+        ("ETCD_PEER_AUTO_TLS", "1", false),
+        ("ETCD_CLIENT_CERT_AUTH", "false", false),
+        ("ETCD_CERT_FILE", "", false),
+    ] {
+        let why = read_with(file, &[], &[(variable, value)]).err();
+        assert_eq!(why.is_some(), is_refused, "{variable}={value}: {why:?}");
+        assert!(why.is_none_or(|it| it.contains(variable) && !it.contains("hunter2")));
+    }
+    let why = read_with(file, &["--client-cert-auth"], &[]).unwrap_err();
+    assert!(why.contains("would override --client-cert-auth"), "{why}");
+}
+
+#[test]
+fn empty_root_password_is_refused_in_a_file_a_flag_and_a_variable() {
+    for (flag, variable) in
+        [("root-password", "ETCD_ROOT_PASSWORD"), ("root-password-file", "ETCD_ROOT_PASSWORD_FILE")]
+    {
+        for result in [
+            read(format!("{flag}:")),
+            read(format!("{flag}: ''")),
+            read_with("name: a", &[&format!("--{flag}=")], &[]),
+            read_with("name: a", &[], &[(variable, "")]),
+        ] {
+            assert!(result.unwrap_err().contains("is empty; set"), "{flag}");
+        }
+        read_with("root-password: a", &[], &[(variable, "")]).unwrap();
+    }
+}
+
+#[test]
 fn huge_files_and_alias_bombs_are_refused() {
     let level = |n: usize| format!("a{}: &a{0} [{}]\n", n + 1, format!("*a{n},").repeat(9));
     let bomb = format!("a0: &a0 x\n{}", (0..30).map(level).collect::<String>());

@@ -2,6 +2,7 @@
 //!
 //! A value that fits no notation stays as it is, and fails the validation of its flag.
 
+use crate::settings::auth::PASSWORD_FLAGS;
 use crate::settings::file::yaml::Value;
 use crate::settings::flag_table::{Flag, ValueType};
 use go_values::{parse_duration, parse_integer};
@@ -16,8 +17,9 @@ const NANOS_PER_MILLI: i64 = 1_000_000;
 /// # Errors
 /// The expected shape, if the value has another.
 pub fn flag_text(flag: &Flag, value: &Value) -> Result<Option<String>, &'static str> {
+    let is_password = PASSWORD_FLAGS.contains(&flag.name);
     let text = match value {
-        Value::Null => return Ok(None),
+        Value::Null => return Ok(is_password.then(String::new)),
         Value::Scalar(text) if flag.is_list => join_list([text.as_str()]),
         Value::Scalar(text) => convert(flag, text).unwrap_or_else(|| text.clone()),
         Value::List(items) if flag.is_list => {
@@ -27,7 +29,7 @@ pub fn flag_text(flag: &Flag, value: &Value) -> Result<Option<String>, &'static 
         _ if flag.is_list => return Err("expected a list or comma-separated text, not a section"),
         _ => return Err("expected one value, not a list or a section"),
     };
-    Ok(Some(text).filter(|text| !text.is_empty() || KEEP_EMPTY.contains(&flag.name)))
+    Ok(Some(text).filter(|text| !text.is_empty() || is_password || KEEP_EMPTY.contains(&flag.name)))
 }
 
 /// Returns a warning about a value that is read as etcd reads it, but was probably meant otherwise.
