@@ -322,10 +322,9 @@ impl Findings {
 
     fn check_password(&mut self, member: &Member) {
         if member.part.ignores_root_password {
-            let cause = "--root-password is set, but authentication is off: the flag applies only \
-                         when a cluster is founded or taken over";
-            let remedy =
-                "Run `raft-kv user add root` and `raft-kv auth enable`, or remove the flag";
+            let cause = "--root-password is set, but authentication is off, so it will serve no \
+                         client once its cluster accepts writes";
+            let remedy = "Enable authentication at the primary, or remove the flag";
             self.add(Kind::PasswordIgnored, Some(member), cause, remedy);
         }
     }

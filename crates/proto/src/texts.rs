@@ -10,6 +10,10 @@ pub const FENCED: &str = "raft-kv: this cluster is fenced";
 pub const NO_LEADER: &str = "etcdserver: no leader";
 /// A member does not serve clients yet.
 pub const CATCHING_UP: &str = "etcdserver: member is catching up; ask another one";
+/// A member serves no client, because authentication is off in spite of its settings.
+pub const UNPROTECTED: &str = "raft-kv: this member serves no client, because --root-password is set \
+    and authentication is off. Run `raft-kv user add root` with that password and then `raft-kv auth \
+    enable`, or restart the member without the setting";
 /// A request is refused beyond a limit of load.
 pub const TOO_MANY_REQUESTS: &str = "etcdserver: too many requests";
 /// A write meets a NOSPACE alarm.

@@ -40,6 +40,7 @@ fn explain(error: Error) -> Failure {
             "the endpoint reports no status: it is etcd, a peer port, or an early release of \
              Raft-KV. Use `raft-kv endpoint status` or `raft-kv member status`",
         ),
+        Code::Unavailable if error.message() == proto::texts::UNPROTECTED => error.into(),
         Code::Unavailable | Code::DeadlineExceeded => Failure::from(error).with_hint(
             "Check that the member runs, or name another in --endpoints. A member that has had no \
              leader since its start serves only its peers: see `journalctl -u raft-kv` there, or run \

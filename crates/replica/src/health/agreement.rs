@@ -60,6 +60,11 @@ impl Agreement {
         self.declared.contains_key(&peer)
     }
 
+    /// Returns a peer that has declared a root password.
+    pub(crate) fn password_holder(&self) -> Option<NodeId> {
+        self.declared.iter().find(|(_, it)| it.has_root_password).map(|(id, _)| *id)
+    }
+
     /// Returns the longest retention of any member.
     pub(crate) fn retention(&self, own: Retention) -> Retention {
         self.declared.values().map(|it| it.retention).fold(own, |longest, it| Retention {

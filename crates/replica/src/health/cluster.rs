@@ -20,6 +20,8 @@ pub struct Observations {
     pub retention: crate::Retention,
     /// The seconds by which the majority's clocks are ahead of the observer's.
     pub clock_offset: i64,
+    /// A member that has `--root-password`, or had it when the observer last heard it.
+    pub password_holder: Option<NodeId>,
 }
 
 impl Observations {

@@ -374,7 +374,10 @@ impl Health {
         let (membership, retention) =
             (context.node.membership().clone(), self.longest_retention(context));
         let clock_offset = self.agreement.clock_offset(now, self.times);
-        let seen = Observations { own, peers, membership, retention, clock_offset };
+        let password_holder =
+            declared.has_root_password.then_some(context.id).or(self.agreement.password_holder());
+        let seen =
+            Observations { own, peers, membership, retention, clock_offset, password_holder };
         if seen != *self.seen {
             (self.seen, context.has_news) = (Arc::new(seen), true);
         }
@@ -432,6 +435,11 @@ impl Health {
             lacks_quorum: lacks_leader || self.leader_lacks_quorum(context),
             // A member that the log has not admitted yet counts for no quorum.
             is_behind: is_behind || !node.is_admitted(),
+            // A primary refuses clients for the sake of following only while it is about to follow.
+            is_unprotected: self.declared.has_root_password
+                && !context.state.cluster().auth.is_enabled()
+                && context.state.cluster().following.is_primary()
+                && !self.following.refuses_clients,
         }
     }
 

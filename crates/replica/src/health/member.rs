@@ -25,11 +25,13 @@ pub enum Ailment {
     Unconfirmed = 10,
     /// The member reports an ailment of a newer release.
     Unknown = 11,
+    /// The member serves no client, because it has a root password and authentication is off.
+    Unprotected = 12,
 }
 
 impl Ailment {
     /// The ailments that a member can find in itself.
-    pub const OWN: [Ailment; 8] = [
+    pub const OWN: [Ailment; 9] = [
         Ailment::Stopping,
         Ailment::DiskFull,
         Ailment::DiskStalled,
@@ -38,6 +40,7 @@ impl Ailment {
         Ailment::Undersized,
         Ailment::CannotCommit,
         Ailment::Behind,
+        Ailment::Unprotected,
     ];
 
     /// Returns whether the member's acknowledgements are missing, or do not count.
@@ -57,6 +60,7 @@ pub(crate) struct Symptoms {
     pub(crate) is_undersized: bool,
     pub(crate) lacks_quorum: bool,
     pub(crate) is_behind: bool,
+    pub(crate) is_unprotected: bool,
 }
 
 /// Judges a member. Of several ailments it names the one that may cause the others.
@@ -70,6 +74,7 @@ pub(crate) fn judge_member(symptoms: Symptoms) -> Option<Ailment> {
         (symptoms.is_undersized, Ailment::Undersized),
         (symptoms.lacks_quorum, Ailment::CannotCommit),
         (symptoms.is_behind, Ailment::Behind),
+        (symptoms.is_unprotected, Ailment::Unprotected),
     ];
     found.into_iter().find_map(|(holds, ailment)| holds.then_some(ailment))
 }

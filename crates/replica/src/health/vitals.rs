@@ -44,6 +44,8 @@ pub struct Declared {
     pub reservation: Option<Reservation>,
     /// Whether its `--join` leads to another cluster.
     pub is_split: bool,
+    /// Whether it has `--root-password`, and so needs authentication to be on.
+    pub has_root_password: bool,
 }
 
 /// The claim to be the only member that is being stopped.
@@ -78,7 +80,8 @@ impl Vitals {
 
     pub(crate) fn encode(self) -> pb::Vitals {
         let (heard, heard_reached) = self.heard.iter().map(|(id, index)| (id.0, index.0)).unzip();
-        let Declared { retention, compaction, reservation, is_split } = self.declared;
+        let Declared { retention, compaction, reservation, is_split, has_root_password } =
+            self.declared;
         pb::Vitals {
             ailment: self.ailment.map_or(0, |ailment| ailment as u32),
             impairments: self.impairments.0,
@@ -96,6 +99,7 @@ impl Vitals {
             reserved: reservation.map_or(0, |it| it.member.0),
             is_reservation_granted: reservation.is_some_and(|it| it.is_granted),
             is_split,
+            has_root_password,
             quota_bytes: self.quotas.size,
             memory_quota_bytes: self.quotas.memory,
         }
@@ -103,6 +107,7 @@ impl Vitals {
 
     pub(crate) fn decode(vitals: pb::Vitals) -> Vitals {
         let pb::Vitals { refuses_clients, lacks_source, compaction, is_split, .. } = vitals;
+        let has_root_password = vitals.has_root_password;
         let retention =
             Retention { seconds: vitals.retention_seconds, bases_min: vitals.bases_min };
         let (member, is_granted) = (NodeId(vitals.reserved), vitals.is_reservation_granted);
@@ -118,7 +123,7 @@ impl Vitals {
             following: FollowingVitals { refuses_clients, lacks_source },
             heard: heard.map(|(id, index)| (NodeId(id), Index(index))).collect(),
             quotas: Footprint { size: vitals.quota_bytes, memory: vitals.memory_quota_bytes },
-            declared: Declared { retention, compaction, reservation, is_split },
+            declared: Declared { retention, compaction, reservation, is_split, has_root_password },
             second: vitals.second,
         }
     }

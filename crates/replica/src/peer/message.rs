@@ -411,6 +411,7 @@ mod tests {
                     compaction: 10,
                     reservation: Some(crate::Reservation { member: to, is_granted: true }),
                     is_split: true,
+                    has_root_password: true,
                 },
                 second: 11,
             }),

@@ -361,6 +361,7 @@ impl Served {
         let Served { service, actor, client } = self;
         service.until_level_allows(RequestKind::AuthChange).await;
         let change = AuthChange { action: action.into(), ..change };
+        service.check_auth_change(&change).await?;
         let proposal = service.proposal(actor, RequestKind::AuthChange, &change.encode_to_vec())?;
         let (by, client) = (Holder::of(actor).user, Arc::clone(client));
         // In a task of its own, so that a client cannot avoid the line by cancelling its call.

@@ -101,6 +101,13 @@ impl Shared {
             return Err(Status::invalid_argument("raft-kv: this release lacks that operation"));
         }
         check_urls(&request.urls)?;
+        let state = self.published.load_full();
+        let would_be_open = self.needs_source(&state) && !state.cluster.auth.is_enabled();
+        if request.operation() == pb::Operation::Promote && would_be_open {
+            let alternative = ", or enable authentication at the source";
+            self.check_no_root_password("promote a cluster without authentication", alternative)?;
+        }
+        drop(state);
         let ((progress, mut steps), (result, mut outcome)) =
             (watch::channel(pb::RunResponse::default()), oneshot::channel());
         self.follower.submit(Job { request, progress, result })?;

@@ -39,6 +39,7 @@ mod reads;
 mod relay;
 mod renewal_intake;
 mod reservation;
+mod root_password;
 mod router;
 mod row;
 mod sharing;

@@ -71,7 +71,7 @@ impl Shared {
             let refusal = self.setup.keys.refusal_of_source_clients();
             refusal.unwrap_or_default().clone_into(&mut part.refusal_of_source_clients);
         }
-        part.ignores_root_password = self.ignores_root_password();
+        part.ignores_root_password = self.lacks_authentication(&state) && !self.is_primary(&state);
         part.supported_level = FeatureLevel::LATEST.0;
         part
     }

@@ -55,7 +55,7 @@ fn identify(service: &Shared, caller: &Caller) -> Option<Actor> {
     let is_accepted = trust.client_port_accepts(&client.chain);
     let admits = |url: &Url| is_accepted || !url.is_tls() && client.chain.is_empty();
     let mut urls = reachable(&service.config.listen_client_urls, client);
-    if !urls.any(admits) || service.ignores_root_password() {
+    if !urls.any(admits) || service.check_protected().is_err() {
         return None;
     }
     let auth = &service.published.load().cluster.auth;

@@ -3,7 +3,8 @@
 use super::row::{Rpc, Rule, Scope};
 use super::{
     auth, backup, certificates, cluster, cluster_health, cluster_status, election, follow, health,
-    keys, kv, lease, lock, maintenance, members, monitor, relay, sharing, upgrade, watch,
+    keys, kv, lease, lock, maintenance, members, monitor, relay, root_password, sharing, upgrade,
+    watch,
 };
 use crate::node::shared::Shared;
 use crate::rpc::auth::TOKEN_SEPARATOR;
@@ -90,7 +91,7 @@ pub(super) fn of_recorder(
 pub fn route(service: &Shared, caller: &mut Caller, path: &str) -> Result<Method<Shared>, Status> {
     let found = find(path);
     caller.rpc = found.map(|(place, _)| Arc::clone(&service.rpcs[place]));
-    admit(service, caller)
+    admit(service, caller, path)
         .and_then(|()| found.ok_or_else(|| status::unimplemented(path)))
         .and_then(|(place, rpc)| match service.is_primary(&service.published.load()) {
             true => Ok(service.guard(caller, rpc.rule, rpc.method())),
@@ -177,15 +178,17 @@ impl Shared {
         message: Bytes,
         call: Call,
     ) {
-        match (self.admit_caller(&mut caller, rpc.rule), rpc.method()) {
+        let admitted =
+            self.check_protected().and_then(|()| self.admit_caller(&mut caller, rpc.rule));
+        match (admitted, rpc.method()) {
             (Ok(()), Method::Unary(handler)) => handler(self, &caller, message, call),
             (admitted, _) => call.refuse(&admitted.err().unwrap_or_else(status::dropped)),
         }
     }
 }
 
-/// Refuses calls that etcd refuses whatever their method is.
-fn admit(service: &Shared, caller: &Caller) -> Result<(), Status> {
+/// Refuses calls that etcd refuses whatever their method is, and those at an unprotected member.
+fn admit(service: &Shared, caller: &Caller, path: &str) -> Result<(), Status> {
     if let Some(version) = metadata_value(&caller.metadata, "client-api-version")
         && std::str::from_utf8(version.as_bytes()).is_err()
     {
@@ -194,7 +197,10 @@ fn admit(service: &Shared, caller: &Caller) -> Result<(), Status> {
     if !service.lifecycle.is_ready() {
         return Err(status::catching_up());
     }
-    Ok(())
+    match service.check_protected() {
+        Err(_) if root_password::is_always_served(path) => Ok(()),
+        checked => checked,
+    }
 }
 
 /// Makes a call that needs leases wait for the feature level of a new cluster.

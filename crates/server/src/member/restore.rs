@@ -128,6 +128,9 @@ pub(super) fn fill_part(
     let log = (cluster.identity(), wal::Options::default());
     let files = WriteBehind::start(locked.disk().clone())?;
     let founders = cluster.first.clone();
+    if !dataset.auth.is_enabled() {
+        text_files::set_unprotected(&path, true)?;
+    }
     // Data of etcd has the first level. Other data may have been archived in clear.
     let is_new = dataset.source_level.is_none_or(|it| it == FeatureLevel::FIRST);
     text_files::set_needs_key(&path, is_new)?;

@@ -1,7 +1,8 @@
 //! Enables authentication with `--root-password`, before a new cluster serves its first client.
 //!
-//! A founder and a takeover leave the file [`UNPROTECTED`], so that a start which is interrupted
-//! before the change is committed does not leave the cluster open. Later starts ignore the flag.
+//! A founder, a restore and a takeover leave the file [`UNPROTECTED`], so that a start which is
+//! interrupted before the change is committed does not leave the cluster open. Later starts change
+//! nothing, because that would lock out the clients of a working cluster.
 
 use crate::datadir::layout::DataDir;
 use crate::datadir::text_files::{UNPROTECTED, set_unprotected};
@@ -32,23 +33,19 @@ pub(super) fn pending(config: &Config, dir: &DataDir) -> Result<Option<String>, 
     if dir.files.join(UNPROTECTED).exists() { read(config) } else { Ok(None) }
 }
 
-/// Returns once authentication is enabled, or at once without a `pending` password.
+/// Returns once authentication is enabled. Returns at once without a `pending` password, and at a
+/// standby or a fenced cluster, whose users are those of another cluster.
 pub(super) async fn apply(service: &Shared, pending: Option<String>) {
-    let is_enabled = || service.published.load().cluster.auth.is_enabled();
-    while let Some(password) = pending.as_ref().filter(|_| !is_enabled()) {
+    let is_due = || service.is_unprotected(&service.published.load());
+    while let Some(password) = pending.as_ref().filter(|_| is_due()) {
         let level = service.published.load().cluster.feature_level;
         if level >= RequestKind::AuthChange.level() {
             propose_changes(service, password).await;
         }
         tokio::time::sleep(PAUSE).await;
     }
-    if pending.is_some() {
+    if pending.is_some() && service.published.load().cluster.auth.is_enabled() {
         info!("authentication is enabled");
-    } else if service.ignores_root_password() {
-        warn!(
-            "ignoring --root-password, which applies only when a cluster is founded or taken over; \
-             authentication is off until you add the user root and run `raft-kv auth enable`"
-        );
     }
     if let Err(error) = set_unprotected(&service.setup.dir.files, false) {
         warn!(%error, "cannot remove the file {UNPROTECTED}");

@@ -5,7 +5,7 @@ use crate::base::identity::Id;
 use crate::base::limits::PROGRESS_INTERVAL;
 use crate::datadir::etcd_files::{EtcdFiles, SET_ASIDE};
 use crate::datadir::layout::DataDir;
-use crate::datadir::{scratch, text_files};
+use crate::datadir::scratch;
 use crate::member::cancel::Cancelled;
 use crate::member::restore::fill_part;
 use crate::settings::Config;
@@ -46,7 +46,6 @@ pub(super) fn take_over(
     let part = Part::files_in(&dir.files, 0o700)?;
     let dataset = Dataset { store, auth, source_level: Some(level), ..Dataset::default() };
     let (cluster, _locked) = fill_part(&part, &cluster, dataset, pace)?;
-    text_files::set_unprotected(&part.contents(), config.auth.root_password.is_some())?;
     etcd.exchange_for(part)?;
     info!(
         revision,

@@ -27,7 +27,8 @@ pub fn of_config(config: &Config) -> Declared {
         bases_min: backup.schedule.bases_min as u64,
     });
     let compaction = HistoryRetention::code(config.sizes.space.retention);
-    Declared { retention, compaction, ..Declared::default() }
+    let has_root_password = config.auth.root_password.is_some();
+    Declared { retention, compaction, has_root_password, ..Declared::default() }
 }
 
 /// Tells the node these facts. It needs them before its first vitals, in which peers would take the

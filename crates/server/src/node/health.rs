@@ -56,6 +56,12 @@ pub fn describe(ailment: Ailment) -> Description {
             "If it does not catch up, check its disk, its link to the leader, and its log for an entry \
              that it cannot apply",
         ),
+        Ailment::Unprotected => (
+            "unprotected",
+            "it serves no client because --root-password is set and authentication is off",
+            "Run `raft-kv user add root` with that password and then `raft-kv auth enable`, or \
+             restart the member without the setting",
+        ),
         Ailment::Unreachable => (
             "unreachable",
             "it does not respond",

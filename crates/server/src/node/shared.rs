@@ -108,8 +108,16 @@ impl Needs {
 
 impl Shared {
     /// Returns whether the flags ask for a root password, but authentication is off.
-    pub fn ignores_root_password(&self) -> bool {
-        self.config.auth.root_password.is_some() && !self.published.load().cluster.auth.is_enabled()
+    #[inline]
+    pub fn lacks_authentication(&self, state: &ReadState) -> bool {
+        self.config.auth.root_password.is_some() && !state.cluster.auth.is_enabled()
+    }
+
+    /// Returns whether this member serves no client for that reason. A standby and a fenced cluster
+    /// cannot enable authentication, so they serve as they would without the flag.
+    #[inline]
+    pub fn is_unprotected(&self, state: &ReadState) -> bool {
+        self.lacks_authentication(state) && self.is_primary(state)
     }
 
     /// Makes the header of a response at `revision`.
@@ -165,6 +173,7 @@ impl Shared {
         let mut continuity = self.follower.continuity();
         let before = *continuity.borrow();
         let failure = |it: &Continuity| match it {
+            _ if it.is_unprotected => Some(status::unprotected()),
             _ if needs.service && it.is_fenced => Some(status::fenced()),
             // By requiring a leader, a client asks to be told of a member that is not current.
             _ => it.jump_since(&before).or((needs.leader && it.is_stale).then(status::no_leader)),

@@ -297,6 +297,9 @@ pub struct Vitals {
     pub quota_bytes: u64,
     #[prost(uint64, tag = "18")]
     pub memory_quota_bytes: u64,
+    /// It has --root-password.
+    #[prost(bool, tag = "19")]
+    pub has_root_password: bool,
 }
 /// From the leader to a member that has no vote, or that is leaving.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -1,12 +1,21 @@
 //! `--root-password`, which protects a cluster from its first client on.
 
 use crate::support::block_on;
-use crate::support::cluster::{Cluster, Kind, Member};
-use crate::support::command::{assert_prints, client};
+use crate::support::cluster::{Cluster, Kind, Member, connect};
+use crate::support::command::{Run as _, raft_kv};
+use crate::support::http1::Http;
 use crate::support::members::{is_refused, run, succeeds, with_key};
+use crate::support::store::{Watch, until};
 
 const FLAGS: [&str; 2] = ["--root-password=secret", "--bcrypt-cost=4"];
+const REFUSAL: &str = "serves no client, because --root-password is set";
 const READY: &str = "ready to serve client requests";
+
+/// Runs a command at one member. Returns its errors if it fails.
+fn at(member: &Member, words: &str) -> Result<(), String> {
+    let output = raft_kv(words).endpoints(&[member.endpoint()]).run();
+    if output.status.success() { Ok(()) } else { Err(String::from_utf8(output.stderr).unwrap()) }
+}
 
 async fn assert_protected(cluster: &Cluster) {
     for member in &cluster.members {
@@ -33,10 +42,19 @@ fn founders_enable_authentication_before_they_serve_also_after_a_kill() {
         assert_protected(&cluster).await;
         succeeds(&cluster, "--user=root:secret status");
 
-        succeeds(&cluster, "--user=root:secret auth disable");
-        cluster.members[0].terminate();
-        cluster.members[0].start();
-        cluster.members[0].says("ignoring --root-password", 0).await;
+        // From the second round on, the member that gets the request lacks the setting.
+        let disable = "--user=root:secret auth disable";
+        for n in 0..3 {
+            let why = at(&cluster.members[0], disable).unwrap_err();
+            assert!(why.contains("has --root-password"), "{why}");
+            cluster.members[n].terminate();
+            cluster.members[n].remove_flag("root-password");
+            cluster.members[n].start();
+            let has_heard_all =
+                async || at(&cluster.members[0], "--user=root:secret status").is_ok();
+            until("the first member has the vitals of all", has_heard_all).await;
+        }
+        succeeds(&cluster, disable);
     });
 }
 
@@ -59,15 +77,91 @@ fn password_from_a_flag_or_a_file_must_be_valid_at_the_founding() {
 }
 
 #[test]
-fn existing_cluster_stays_open_and_status_reports_that() {
+fn restored_data_gets_the_password_unless_it_is_fenced() {
     block_on(async {
-        let mut cluster = with_key(1).await;
+        let source = with_key(1).await;
+        let file = source.folder().join("snapshot").display().to_string();
+        succeeds(&source, &format!("snapshot save {file}"));
+        let restored = |more: &str| {
+            let mut cluster = Cluster::new(Kind::RaftKv, 1, &FLAGS);
+            let flags = cluster.members[0].restore_flags().join(" ");
+            raft_kv(&format!("snapshot restore {file} {flags} {more}")).succeeds();
+            cluster.members[0].start();
+            cluster
+        };
+        assert_protected(&restored("")).await;
+
+        let fenced = restored("--fenced");
+        assert!(succeeds(&fenced, "auth status").contains("Status: false"));
+        succeeds(&fenced, "follow unfence --yes");
+        assert_refuses(&fenced.members[0]).await;
+    });
+}
+
+async fn assert_refuses(member: &Member) {
+    for path in
+        ["kv/range", "kv/put", "maintenance/snapshot", "cluster/member/add", "auth/user/list"]
+    {
+        let (status, body) = Http::new(&member.endpoint()).post(&format!("/v3/{path}"), "{}");
+        assert!(status == 503 && body.to_string().contains(REFUSAL), "{path}: {status} {body}");
+    }
+    let status = |path| Http::new(&member.endpoint()).get(path).0;
+    until("the member is not ready", async || status("/readyz") == 503).await;
+    assert_eq!(["/health", "/livez"].map(status), [503, 200]);
+}
+
+#[test]
+fn member_of_an_open_cluster_serves_only_the_remedy_and_only_with_its_password() {
+    block_on(async {
+        let mut cluster = with_key(3).await;
         cluster.members[0].terminate();
-        cluster.members[0].set_flag("root-password-file", "missing");
+        cluster.members[0].flags.extend(FLAGS.map(str::to_owned));
         cluster.members[0].start();
-        cluster.wait_until_serving().await;
-        assert_eq!(succeeds(&cluster, "get key --print-value-only"), "kept\n");
-        let output = client(&cluster, "status").await;
-        assert_prints(&output, false, &["--root-password is set"]);
+        let [member, other, _] = &cluster.members[..] else { unreachable!() };
+        member.says("`raft-kv auth enable`, or restart the member without the setting", 0).await;
+        assert_refuses(member).await;
+        // The others stay open, and a rolling restart stops here.
+        succeeds(&cluster, "put key value");
+        let why = at(other, &format!("member can-stop {}", other.name)).unwrap_err();
+        assert!(why.contains("m1: it serves no client"), "{why}");
+
+        let is_refused = |words: &str, why| {
+            let error = at(member, &format!("--command-timeout=1s {words}")).unwrap_err();
+            assert!(error.contains(why), "{words}: {error}");
+        };
+        is_refused("user add root:guess", "must be this member's --root-password");
+        is_refused("user add stranger:secret", REFUSAL);
+        at(other, "user add root:older").unwrap();
+        is_refused("auth enable", "must be this member's --root-password");
+        let passwd = "user passwd root --interactive=false";
+        let changed = raft_kv(passwd).endpoints(&[member.endpoint()]).run_with_input("secret\n");
+        assert!(changed.status.success(), "{changed:?}");
+        at(member, "auth enable").unwrap();
+        is_refused("get key", "user name is empty");
+        at(member, "--user=root:secret get key").unwrap();
+        succeeds(&cluster, "--user=root:secret status");
+    });
+}
+
+#[test]
+fn standby_of_an_open_cluster_serves_only_until_it_accepts_writes() {
+    block_on(async {
+        let source = with_key(1).await;
+        let follow = format!("--follow=http://{}", source.members[0].endpoint());
+        let mut standby = Cluster::new(Kind::RaftKv, 1, &[FLAGS[0], FLAGS[1], &follow]);
+        standby.members[0].start();
+        succeeds(&standby, "get key");
+        assert!(run(&standby, "follow promote --yes").unwrap_err().contains("has --root-password"));
+        succeeds(&source, "put key unfenced");
+        assert_eq!(succeeds(&standby, "get key --print-value-only"), "unfenced\n");
+
+        let member = &standby.members[0];
+        let watch = Watch::open(&connect(member)).await.unwrap();
+        succeeds(&standby, "follow detach --yes");
+        assert!(watch.end().await.message().contains(REFUSAL));
+        assert_refuses(member).await;
+        for words in ["user add root:secret", "auth enable", "--user=root:secret put key value"] {
+            at(member, words).unwrap();
+        }
     });
 }

@@ -20,6 +20,8 @@ pub struct Continuity {
     /// The last entry that has emptied the store.
     pub discarded_at: u64,
     pub is_fenced: bool,
+    /// See [`Shared::is_unprotected`].
+    pub is_unprotected: bool,
     /// Whether this member sends its clients' calls to the source.
     pub relays: bool,
     /// Whether it serves a copy that has stopped following its source, or is far behind.
@@ -252,6 +254,7 @@ impl Shared {
             jumps: following.jumps,
             discarded_at: following.discarded_at,
             is_fenced,
+            is_unprotected: self.is_unprotected(state),
             relays: self.relays(state),
             is_stale: false,
         }
@@ -272,7 +275,10 @@ impl Shared {
         if has_changed || !is.is_primary() || status(before) != status(now) {
             self.follower.changed.notify_waiters();
         }
-        if has_changed || !self.config.follow.urls.is_empty() {
+        if has_changed
+            || !self.config.follow.urls.is_empty()
+            || self.lacks_authentication(before) != self.lacks_authentication(now)
+        {
             let new = self.continuity_of(now);
             if new.relays != self.relays(before) {
                 self.follower.relay_changed_at.store(Some(Arc::new(Instant::now())));

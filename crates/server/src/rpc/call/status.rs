@@ -145,6 +145,11 @@ pub fn catching_up() -> Status {
     Status::unavailable(texts::CATCHING_UP)
 }
 
+/// The error of a member that has a root password while authentication is off.
+pub fn unprotected() -> Status {
+    Status::unavailable(texts::UNPROTECTED)
+}
+
 /// The error for a write at a cluster that does not decide about its data. Nothing was applied.
 pub fn not_primary() -> Status {
     Status::failed_precondition(format!(
