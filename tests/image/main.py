@@ -12,6 +12,7 @@ from members import output_of, run, spawn, wait_until
 
 BINARY, LICENCES, PEER, FOLDER = map(Path, sys.argv[1:])
 VOLUME = "/var/lib/raft-kv"
+OPEN = "--env=ALLOW_NONE_AUTHENTICATION=yes"
 
 
 def has_its_user_and_licences(image: Image) -> None:
@@ -23,9 +24,21 @@ def has_its_user_and_licences(image: Image) -> None:
     assert (documents / "libc6/copyright").exists()
 
 
+def default_command_needs_protection(image: Image) -> None:
+    volume = image.volume("protected", VOLUME)
+    for options in ([], ["--env=ETCD_AUTO_TLS=true"], ["--env=ETCD_ROOT_PASSWORD="]):
+        require_refusal(image.command("", [volume, *options]), "ALLOW_NONE_AUTHENTICATION=yes")
+    assert not os.listdir(FOLDER / "protected"), "a refused start wrote data"
+    login = ("--env=ETCD_ROOT_PASSWORD=secret", "--env=ETCDCTL_USER=root:secret")
+    with image.member("", volume, *login):
+        put = "--endpoints=127.0.0.2:2379 put greeting hello"
+        require_refusal(image.command(put), "user name is empty")
+        run(*image.command(put, login))
+
+
 def default_command_serves_on_all_addresses(image: Image) -> None:
     assert not image.is_healthy(), "the health check passes without a member"
-    with image.member("", image.volume("default", VOLUME)):
+    with image.member("", image.volume("default", VOLUME), OPEN):
         run(*image.command("--endpoints=127.0.0.2:2379 put greeting hello"))
     require_data("default/data")
 
@@ -40,7 +53,7 @@ def arguments_keep_the_default_data_directory(image: Image) -> None:
 
 def variables_replace_single_defaults(image: Image) -> None:
     advertise = "--env=ETCD_ADVERTISE_CLIENT_URLS=http://kv.test:2379"
-    with image.member("", image.volume("advertised", VOLUME), advertise, "--env=ETCD_NAME=a"):
+    with image.member("", image.volume("advertised", VOLUME), OPEN, advertise, "--env=ETCD_NAME=a"):
         members = run(*image.command("--endpoints=127.0.0.2:2379 member list"))
         assert ", a, " in members and "http://kv.test:2379" in members, members
     require_data("advertised/data")
@@ -81,7 +94,7 @@ def own_directories_stay_in_use(image: Image) -> None:
 def volume_at_etcds_place_holds_the_data(image: Image) -> None:
     with image.member("/usr/local/bin/etcd", image.volume("unnamed", "/var/lib/etcd")):
         require_data("unnamed/default.etcd")
-    with image.member("", image.volume("unnamed", "/var/lib/etcd")):
+    with image.member("", image.volume("unnamed", "/var/lib/etcd"), OPEN):
         assert os.listdir(FOLDER / "unnamed") == ["default.etcd"], "the member started empty"
 
 
@@ -160,6 +173,7 @@ def main() -> None:
     image = Image(FOLDER, BINARY, LICENCES, "raft-kv")
     for check in (
         has_its_user_and_licences,
+        default_command_needs_protection,
         default_command_serves_on_all_addresses,
         arguments_keep_the_default_data_directory,
         variables_replace_single_defaults,

@@ -155,6 +155,7 @@ fn command(
                  ETCD_ADVERTISE_CLIENT_URLS to the URL that clients use"
                 .to_owned());
         }
+        check_may_listen_everywhere(is_set)?;
         let is_tls =
             ["ETCD_CERT_FILE", "ETCD_TRUSTED_CA_FILE", "ETCD_AUTO_TLS"].into_iter().any(is_set);
         let scheme = if is_tls { "https" } else { "http" };
@@ -166,6 +167,22 @@ fn command(
     let first_flag = if is_etcd { 1 } else { 2 };
     words.splice(first_flag..first_flag, defaults.into_iter().map(OsString::from));
     Ok(words)
+}
+
+/// Refuses the default of all addresses, unless clients must identify themselves or need not.
+fn check_may_listen_everywhere(is_set: &dyn Fn(&str) -> bool) -> Result<(), String> {
+    // A standby has its source's users, whatever its password is. A server's certificate stops no client.
+    let has_password = ["ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"].into_iter().any(is_set)
+        && !is_set("ETCD_FOLLOW");
+    if has_password || is_set("ETCD_TRUSTED_CA_FILE") || is_set("ALLOW_NONE_AUTHENTICATION") {
+        return Ok(());
+    }
+    Err("this image would serve every client on all addresses; set one of these:
+  ETCD_ROOT_PASSWORD=PASSWORD     clients log in; not for a standby
+  ETCD_TRUSTED_CA_FILE=FILE       clients need a certificate; with ETCD_CERT_FILE and ETCD_KEY_FILE
+  ETCD_LISTEN_CLIENT_URLS=URLS    it listens only there; with ETCD_ADVERTISE_CLIENT_URLS
+  ALLOW_NONE_AUTHENTICATION=yes   it listens on all addresses without any of those"
+        .to_owned())
 }
 
 #[cfg(test)]
@@ -204,10 +221,28 @@ mod tests {
             let words = given.split_whitespace().map(OsString::from).collect();
             let directory =
                 |has_arguments| Ok((!(has_arguments && has_own_directory)).then_some(DATA.into()));
-            let words = command(words, &|name| name == variable, directory).unwrap();
+            let is_set = |name: &str| name == variable || name == "ETCD_ROOT_PASSWORD";
+            let words = command(words, &is_set, directory).unwrap();
             assert_eq!(words.join(" ".as_ref()), *expected, "{given:?} with {variable:?}");
         }
         let imports = command(Vec::new(), &|name| name == "ETCD_IMPORT_ETCD_DATA", |_| Ok(None));
         assert!(imports.unwrap_err().contains("set ETCD_LISTEN_CLIENT_URLS"));
+    }
+
+    #[test]
+    fn default_command_needs_protection_or_an_explicit_choice() {
+        for (variables, starts) in [
+            ("", false),
+            ("ETCD_CERT_FILE ETCD_KEY_FILE", false),
+            ("ETCD_AUTO_TLS", false),
+            ("ETCD_ROOT_PASSWORD ETCD_FOLLOW", false),
+            ("ETCD_ROOT_PASSWORD_FILE", true),
+            ("ETCD_TRUSTED_CA_FILE", true),
+            ("ETCD_LISTEN_CLIENT_URLS", true),
+            ("ALLOW_NONE_AUTHENTICATION", true),
+        ] {
+            let is_set = |name: &str| variables.split(' ').any(|it| it == name);
+            assert_eq!(command(Vec::new(), &is_set, |_| Ok(None)).is_ok(), starts, "{variables}");
+        }
     }
 }
