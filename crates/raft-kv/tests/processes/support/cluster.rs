@@ -180,9 +180,12 @@ impl Member {
             command = outer;
         }
         command.args(&self.flags);
-        // Most tests of backups need no key. Other programs lack this flag.
+        // Most tests of backups need no key. etcd and earlier releases lack this flag.
+        let under_test =
+            [Some(BINARY.into()), std::env::var_os("RAFT_KV_BINARY").map(PathBuf::from)];
+        let is_current = self.program.is_none() || under_test.contains(&self.program);
         let has = |start| self.flags.iter().any(|flag| flag.starts_with(start));
-        if self.program.is_none() && has("--backup-url") && !has("--backup-unencrypted") {
+        if is_current && has("--backup-url") && !has("--backup-unencrypted") {
             command.arg("--backup-unencrypted");
         }
         command
