@@ -7,6 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import defaults
 from image import Image
 from members import output_of, run, spawn, wait_until
 
@@ -34,6 +35,17 @@ def default_command_needs_protection(image: Image) -> None:
         put = "--endpoints=127.0.0.2:2379 put greeting hello"
         require_refusal(image.command(put), "user name is empty")
         run(*image.command(put, login))
+
+
+def defaults_are_those_of_the_manual(image: Image) -> None:
+    login = ("--env=ETCD_ROOT_PASSWORD=secret", "--env=ETCDCTL_USER=root:secret")
+    with image.member("", image.volume("table", VOLUME), *login):
+        defaults.check("The image", str(BINARY), "127.0.0.2", [str(BINARY), "--user=root:secret"])
+    bare = spawn(FOLDER / "bare.log", BINARY, "server", f"--data-dir={FOLDER / 'bare'}")
+    wait_until("  a bare server is healthy", lambda: output_of(BINARY, "put", "key", "value"))
+    defaults.check("`raft-kv server`", str(BINARY), "127.0.0.2", [str(BINARY)])
+    bare.kill()
+    bare.wait()
 
 
 def default_command_serves_on_all_addresses(image: Image) -> None:
@@ -174,6 +186,7 @@ def main() -> None:
     for check in (
         has_its_user_and_licences,
         default_command_needs_protection,
+        defaults_are_those_of_the_manual,
         default_command_serves_on_all_addresses,
         arguments_keep_the_default_data_directory,
         variables_replace_single_defaults,

@@ -53,6 +53,14 @@ plain_member_survives_hangup_and_restarts_without_its_first_settings() {
     on m1 'systemctl stop raft-kv && rm -r /var/lib/raft-kv'
 }
 
+defaults_are_those_of_the_manual() {
+    on m1 "echo ETCD_INITIAL_CLUSTER=default=http://localhost:2380 >$settings"
+    on m1 systemctl start raft-kv
+    local program="$folder/m1/usr/bin/raft-kv"
+    python3 -B tests/support/defaults.py "The package" "$program" 127.0.1.1 "$program"
+    on m1 "systemctl stop raft-kv && rm -r /var/lib/raft-kv && : >$settings"
+}
+
 # The member at m2 is the registry, and runs without the unit.
 founder_uses_a_registry() {
     on m2 'systemd-run --unit=registry raft-kv server --data-dir=/root/registry' \
@@ -216,6 +224,7 @@ checks=(
     etcd_can_be_installed_beside
     missing_or_invalid_settings_fail_without_restart
     plain_member_survives_hangup_and_restarts_without_its_first_settings
+    defaults_are_those_of_the_manual
     founder_uses_a_registry
     member_starts_once_its_certificate_appears
     cluster_forms

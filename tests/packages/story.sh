@@ -155,6 +155,8 @@ ten_commands_give_a_secure_cluster() {
     [ "$(on m1 stat --format=%U:%G:%a /etc/raft-kv/member/member.key)" = root:raft-kv:640 ]
     [ -z "$(on m1 find /var/lib/raft-kv ! -user raft-kv)" ]
     raft-kv backup status | grep '^key: *[0-9a-f]\{16\}'
+    # shellcheck disable=SC2016 # The manual writes the name as code.
+    python3 -B "$docs/../tests/support/defaults.py" '`raft-kv setup`' "$program" 10.0.0.1 "$program"
     step on-member
     fails_with "another cluster" on m1 raft-kv setup install --force /root/other.bundle
     local process
