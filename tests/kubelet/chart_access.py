@@ -1,5 +1,7 @@
 """Who can reach a release's data: by default, after an upgrade, and where it is only rendered."""
 
+import base64
+import http.client
 import json
 import re
 import ssl
@@ -10,19 +12,18 @@ from pathlib import Path
 from chart_life import install_old_release
 from checks import require
 from commands import attempt, eventually, get, report, require_refusal, run
-from release import DOMAIN, NO_PAUSES, Release
+from release import DOMAIN, NO_PAUSES, PATIENT, Release
 
 NO_LOGIN = "user name is empty"
 
 
 def check_defaults(folder: Path) -> None:
-    """Checks the chart's row in the manual's table of defaults, from outside the pods."""
+    """Checks the chart's row in docs/reference/defaults.md, from outside the pods."""
     release = Release(folder, "default", NO_PAUSES)
     notes = release.helm("install")
     release.verify(3)
     password = run(re.findall(r"kubectl get secret .*", notes)[0])
     root = f"{outside(release)} --user=root:{password}"
-    # The endpoint is plain HTTP, so clients' traffic is not encrypted.
     eventually(lambda: run(f"{root} get key000"))
     for command in ("get key000", "put key value", "member list", f"snapshot save {folder}/no.db"):
         require_refusal(f"{outside(release)} {command}", NO_LOGIN)
@@ -30,7 +31,7 @@ def check_defaults(folder: Path) -> None:
     address = get(f"pod {release.name}-0")["status"]["podIP"]
     require(responds(f"http://{address}:2381/metrics"), "the metrics need credentials")
     refuse_strangers(release, address)
-    require_refusal(f"{root} backup status", "--backup-url")
+    run(f"python3 -B tests/support/defaults.py 'The chart' {folder}/stripped {address} {root}")
     run(f"{root} put key000 again")
     require("value" in run(f"{root} get key000 --rev=2"), "history that fits was compacted")
     report("default: clients need a login, and peers a certificate; nothing is backed up")
@@ -41,7 +42,7 @@ def check_defaults(folder: Path) -> None:
 
 def outside(release: Release) -> str:
     """Returns the command of a client that runs in no pod, and has no credentials."""
-    return f"{release.folder}/stripped --endpoints={release.client_url()}"
+    return f"{release.folder}/stripped {PATIENT} --endpoints={release.client_url()}"
 
 
 def responds(url: str, certificate: tuple[Path, Path] | None = None) -> bool:
@@ -52,7 +53,7 @@ def responds(url: str, certificate: tuple[Path, Path] | None = None) -> bool:
         context.load_cert_chain(*certificate)
     try:
         urllib.request.urlopen(url, timeout=30, context=context).close()
-    except OSError:
+    except (OSError, http.client.HTTPException):
         return False
     return True
 
@@ -132,8 +133,30 @@ def close_old_release(folder: Path) -> None:
     release.verify(3, replacing=pods)
     require_refusal(f"{outside(release)} get key000", NO_LOGIN)
     release.lose_volume(0, 3)
-    release.uninstall()
     report("closing: the volumes of 0.4.0 needed access=open, and an upgrade then closed them")
+    replace_generated_certificate(release)
+
+
+def replace_generated_certificate(release: Release) -> None:
+    leaked = release.generated("peer")
+    release.uninstall()
+    run(f"kubectl delete secret {release.name}-peer")
+    require_refusal(release.command("install", "access="), "or set access=closed")
+    release.helm("install")
+    release.verify(3)
+    require(release.generated("peer") != leaked, "the install has generated the same key")
+    release.use_tls()
+    own = (release.folder / f"{release.name}.tls/ca.crt").read_text()
+    both = base64.b64encode((release.generated("peer")["ca.crt"] + own).encode()).decode()
+    for secret in (f"{release.name}-peer", f"{release.release}-peer"):
+        run(f"kubectl patch secret {secret} --patch 'data: {{ca.crt: {both}}}'")
+    for ordinal in range(3):
+        release.wait_for_log(ordinal, "reloaded TLS files")
+    pods = set(release.pods())
+    release.helm("upgrade")
+    release.verify(3, replacing=pods)
+    release.uninstall()
+    report("closing: an install generated a new certificate, and an upgrade changed to another CA")
 
 
 def replace_member_with_client_tls_only(folder: Path) -> None:
@@ -179,6 +202,8 @@ def sync_rendered_chart(folder: Path) -> None:
     elsewhere = run(f"{secrets} --namespace=not-created-yet")
     require(elsewhere.count("kind: Secret") == 2, "a new namespace would get no Secrets")
     run("kubectl create --filename=-", run(secrets))
+    corrected = run(f"{secrets} --set=clusterDomain=other")
+    require(re.findall(r"name: \S+-(root|peer)", corrected) == ["peer"], "the wrong names stay")
     before = [release.generated(it) for it in ("root", "peer")]
     for values in ("access=closed", "access=closed,allowFounding=false,replicas=2"):
         run("kubectl apply --filename=-", run(release.command("template --no-hooks", values)))

@@ -21,6 +21,7 @@ BASE = (
 )
 # For releases whose updates no client observes.
 NO_PAUSES = "minReadySeconds=0,preStopSeconds=0"
+PATIENT = "--dial-timeout=30s --command-timeout=30s"
 
 
 class Release:
@@ -80,7 +81,8 @@ class Release:
         return f"kubectl exec {self.name}-{ordinal} -- raft-kv {arguments}"
 
     def client(self, arguments: str, ordinal: int = 0) -> str:
-        return run(self.exec_command(arguments, ordinal))
+        # The first login at a member runs bcrypt, for which its pod has a tiny share of a core.
+        return run(self.exec_command(f"{PATIENT} {arguments}", ordinal))
 
     def pods(self) -> dict[str, Any]:
         """Returns the members' pods by their unique ids."""
