@@ -9,7 +9,7 @@
 //! has run since then starts, because it may have acknowledged writes that are newer than the restore.
 
 use crate::base::cluster::{Cluster, Join, peer_urls};
-use crate::base::limits::{JOIN_WARNING_INTERVAL, PEER_HANDSHAKE_TIMEOUT, SAME_RESTORE_TERMS};
+use crate::base::limits::{JOIN_WARNING_INTERVAL, PEER_HANDSHAKE_TIMEOUT};
 use crate::base::logging::warnings::warn_rate_limited;
 use crate::base::os::open_files::ConnectionKind;
 use crate::base::os::random::random_u64;
@@ -39,6 +39,9 @@ use tokio::time::timeout;
 use tracing::warn;
 use wal::FileDisk;
 
+/// Maximum difference between the first terms of members that count as one restore. The term of a
+/// restored member is the Unix time in milliseconds, and machines differ in the time that they take.
+const SAME_RESTORE_TERMS: u64 = 10 * 60 * 1000;
 /// The shortest time for which a member holds its ports while another one is bound but silent.
 const HOLD_MIN: Duration = Duration::from_millis(500);
 

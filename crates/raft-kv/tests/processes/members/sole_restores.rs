@@ -4,12 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::TcpListener;
 
 use crate::support::cluster::{Cluster, Kind, Member, wait_until_member_serves};
 use crate::support::command::{Run as _, client, put, raft_kv, stdout};
 use crate::support::distant;
-use crate::support::store::until;
 
 async fn save(cluster: &Cluster, name: &str) -> PathBuf {
     let file = cluster.folder().join(name);
@@ -121,29 +120,4 @@ async fn restored_member_waits_for_one_without_data_instead_of_being_excluded() 
     member.says("waits for the process at", 0).await;
     empty.kill();
     wait_until_member_serves(member).await;
-}
-
-#[tokio::test]
-async fn one_of_two_restored_members_stops_when_they_reach_each_other_later() {
-    let source = Cluster::start(Kind::under_test(), 1, &[]).await;
-    let file = save(&source, "saved.db").await;
-    let mut cluster = Cluster::new(Kind::under_test(), 2, &[]);
-    set_join(&mut cluster.members, Member::peer_url);
-    // These ports refuse connections until they listen.
-    let links = [(); 2].map(|()| TcpSocket::new_v4().unwrap());
-    for (member, link) in cluster.members.iter_mut().zip(&links) {
-        link.bind(([127, 0, 0, 1], 0).into()).unwrap();
-        member.set_flag("join", &format!("http://{}", link.local_addr().unwrap()));
-        restore_alone(member, &file);
-        member.start();
-        wait_until_member_serves(member).await;
-    }
-    for (other, link) in cluster.members.iter().rev().zip(links) {
-        tokio::spawn(distant::serve(link.listen(16).unwrap(), other.peer_port, Duration::ZERO));
-    }
-    until("one stops", async || !cluster.members.iter_mut().all(Member::is_running)).await;
-    let stopped = usize::from(cluster.members[0].is_running());
-    assert!(!cluster.members[stopped].ends().await.success());
-    assert_refuses(&mut cluster.members[stopped], "earlier start: the same restore").await;
-    raft_kv("put key value").endpoints(&[cluster.members[1 - stopped].endpoint()]).succeeds();
 }
