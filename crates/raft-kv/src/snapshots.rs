@@ -144,14 +144,15 @@ pub fn read_dataset(
         level,
         revoked,
         standbys,
+        needs_backup_key,
         may_lack_settings,
         missing_leases,
         ..
     } = load(file, check, scratch)?;
     if may_lack_settings {
         cli::print_error(
-            "Warning: release 0.4.0 and earlier ones saved no prefix quotas, rates or revocations \
-             in a snapshot. If the cluster had any, set them again.",
+            "Warning: release 0.4.0 and earlier ones saved no prefix quotas, rates, revocations or \
+             standbys in a snapshot. If the cluster had any, set them again.",
         );
     }
     if let Some(first) = missing_leases.first() {
@@ -174,6 +175,7 @@ pub fn read_dataset(
         source_level: Some(level),
         revoked,
         standbys,
+        needs_backup_key,
         is_fenced: false,
     };
     Ok((dataset, format!("the file, last modified at {time},")))

@@ -41,6 +41,8 @@ pub struct Origin {
     pub revoked: Arc<BTreeSet<Bytes>>,
     /// The clusters that follow this one.
     pub standbys: Vec<KnownStandby>,
+    /// See [`replica::Dataset::needs_backup_key`].
+    pub needs_backup_key: bool,
 }
 
 impl Default for Origin {
@@ -51,6 +53,7 @@ impl Default for Origin {
             level: FeatureLevel::FIRST,
             revoked: Arc::default(),
             standbys: Vec::new(),
+            needs_backup_key: false,
         }
     }
 }
@@ -105,7 +108,7 @@ impl Encoder {
     ) -> Option<Encoder> {
         let mut leases: Vec<_> = view.leases().map(|lease| (lease.id.0, lease.ttl)).collect();
         leases.sort_unstable_by_key(|(id, _)| id.cast_unsigned());
-        let settings = Settings::new(view, auth, &origin.revoked, &origin.standbys);
+        let settings = Settings::new(view, auth, &origin);
         let records = Records {
             versions: view.export(),
             auth: Arc::new(auth.to_etcd()),

@@ -30,6 +30,8 @@ pub struct Contents {
     pub revoked: Arc<BTreeSet<Bytes>>,
     /// The clusters that followed the source.
     pub standbys: Vec<KnownStandby>,
+    /// See [`replica::Dataset::needs_backup_key`].
+    pub needs_backup_key: bool,
     /// Whether the file may be from a release that saved no quotas, rates, revocations or standbys.
     pub may_lack_settings: bool,
     /// See [`Imported::missing_leases`].
@@ -94,6 +96,7 @@ pub fn load(
         level,
         revoked,
         standbys,
+        needs_backup_key: settings.needs_backup_key,
         may_lack_settings,
         missing_leases,
         etcd,

@@ -1,10 +1,10 @@
 //! The replicated settings for which etcd's buckets have no place.
 
+use crate::encoder::Origin;
 use crate::error::Error;
 use prost::Message as _;
 use prost::bytes::Bytes;
 use replica::{Auth, STANDBYS_MAX};
-use std::collections::BTreeSet;
 use store::{Amount, Command, Quota, Store, View};
 use wire::checkpoint::KnownStandby;
 use wire::log::{SetQuota, SetRates};
@@ -20,15 +20,12 @@ pub(crate) struct Settings {
     rates: Vec<SetRates>,
     #[prost(message, repeated, tag = "4")]
     pub(crate) standbys: Vec<KnownStandby>,
+    #[prost(bool, tag = "5")]
+    pub(crate) needs_backup_key: bool,
 }
 
 impl Settings {
-    pub(crate) fn new(
-        view: &View,
-        auth: &Auth,
-        revoked: &BTreeSet<Bytes>,
-        standbys: &[KnownStandby],
-    ) -> Settings {
+    pub(crate) fn new(view: &View, auth: &Auth, origin: &Origin) -> Settings {
         let quotas = view.quotas().map(|(Quota { prefix, max }, _)| SetQuota {
             prefix: prefix.clone(),
             keys: max.keys,
@@ -40,10 +37,11 @@ impl Settings {
             write_bytes: it.write_bytes,
         });
         Settings {
-            revoked: revoked.iter().cloned().collect(),
+            revoked: origin.revoked.iter().cloned().collect(),
             quotas: quotas.collect(),
             rates: rates.collect(),
-            standbys: standbys.to_vec(),
+            standbys: origin.standbys.clone(),
+            needs_backup_key: origin.needs_backup_key,
         }
     }
 

@@ -42,6 +42,7 @@ fn write(dataset: &Dataset, mut file: &File, interrupt: &Interrupt) -> io::Resul
         level,
         revoked: dataset.revoked.clone(),
         standbys: dataset.standbys.clone(),
+        needs_backup_key: dataset.needs_backup_key,
     };
     let mut encoder = Encoder::new(dataset.store.as_view(), &dataset.auth, origin);
     let (mut progress, mut done, total) = (Progress::new("writing"), 0, encoder.database_bytes());

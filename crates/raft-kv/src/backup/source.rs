@@ -47,6 +47,7 @@ pub(super) struct StateFlags {
 pub(super) struct Source {
     archive: Archive,
     location: Location,
+    has_key: bool,
 }
 
 impl ArchiveFlags {
@@ -104,7 +105,7 @@ impl Source {
             .with_retries(|error| {
                 cli::print_error(format_args!("Warning: {error}; retrying for up to 5 minutes."))
             });
-        Ok(Source { archive, location })
+        Ok(Source { archive, location, has_key: key_file.is_some() })
     }
 
     /// Lets the states that are loaded keep their long values in this directory.
@@ -180,11 +181,12 @@ impl Source {
         }
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let loaded = history.load(Query { point, now, is_after_fork }, &mut show_progress()).await;
-        let loaded = loaded.map_err(|error| match error.kind() {
+        let mut loaded = loaded.map_err(|error| match error.kind() {
             io::ErrorKind::InvalidInput => format!("{error}; `raft-kv backup list` shows the ranges of each history, and --history chooses one"),
             io::ErrorKind::InvalidData | io::ErrorKind::NotFound => format!("{error}; `raft-kv backup verify` shows the revisions that need the object"),
             _ => error.to_string(),
         })?;
+        loaded.dataset.needs_backup_key = self.has_key;
         // The restored cluster may have run without a backup at that time.
         if loaded.is_open && histories.len() > 1 {
             return Err(self.choice("the archive has several histories").await);

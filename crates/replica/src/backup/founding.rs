@@ -44,6 +44,8 @@ pub struct Dataset {
     pub is_fenced: bool,
     /// The standbys of the source, so that `status` fails until each follows again or is forgotten.
     pub standbys: Vec<KnownStandby>,
+    /// Whether the source is known to have had no archive in clear. It is no part of the state.
+    pub needs_backup_key: bool,
 }
 
 impl Dataset {

@@ -170,6 +170,7 @@ impl Replay {
             revoked: self.state.cluster().revoked.clone(),
             is_fenced: false,
             standbys: following.standbys.clone(),
+            needs_backup_key: false,
         }
     }
 }

@@ -6,6 +6,7 @@
 use super::access::authorize;
 use crate::base::version::CLUSTER_VERSION;
 use crate::base::workers::Length;
+use crate::datadir::text_files::needs_key;
 use crate::net::connections::account::Priority;
 use crate::node::shared::{Needs, Shared};
 use crate::rpc::call::{Requests, Responses, decode, status};
@@ -71,6 +72,7 @@ impl Shared {
                 level: cluster.feature_level,
                 revoked: Arc::clone(&cluster.revoked),
                 standbys: cluster.following.standbys.clone(),
+                needs_backup_key: needs_key(&service.setup.dir.files),
             };
             let encoder = Encoder::while_wanted(view, &cluster.auth, origin, is_wanted);
             let encoder = Box::new(encoder.ok_or_else(status::deadline)?);

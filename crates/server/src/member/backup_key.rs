@@ -2,7 +2,7 @@
 //!
 //! The data directory decides, because the archive may be unreachable. Its file `NEEDS_KEY` says that
 //! the member has no archive in clear. A directory without it may be from an earlier release, a
-//! restore or a join, and must continue its cluster's archive.
+//! join or a restore of their data, and must continue its cluster's archive.
 
 use crate::datadir::text_files::{needs_key, set_needs_key};
 use crate::member::start_error::StartError;

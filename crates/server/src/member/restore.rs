@@ -133,7 +133,7 @@ pub(super) fn fill_part(
     }
     // Data of etcd has the first level. Other data may have been archived in clear.
     let is_new = dataset.source_level.is_none_or(|it| it == FeatureLevel::FIRST);
-    text_files::set_needs_key(&path, is_new)?;
+    text_files::set_needs_key(&path, is_new || dataset.needs_backup_key)?;
     let known = found_cluster((&locked, files), log, founders, dataset, first_term(), pace)?;
     // A --force-new-cluster that has stayed in the flags would expel the other founders.
     if cluster.first.len() > 1 {

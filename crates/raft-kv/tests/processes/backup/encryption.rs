@@ -3,7 +3,7 @@
 use crate::support::archive::{Archive, until_archived};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Member};
-use crate::support::command::{put, stdout};
+use crate::support::command::{Run as _, client, put, raft_kv, stdout};
 use crate::support::members::{is_refused, votes, with_key};
 
 const REFUSAL: &str = "--backup-key-file; or add --backup-unencrypted";
@@ -83,5 +83,31 @@ fn archive_in_clear_continues_without_the_flag_until_it_gets_a_key() {
         cluster.members[1].kill();
         cluster.members[1].remove_flag("backup-key-file");
         is_refused(&mut cluster.members[1], REFUSAL).await;
+    });
+}
+
+#[test]
+fn restore_of_an_encrypted_cluster_begins_no_archive_in_clear() {
+    block_on(async {
+        let [folder, other, files] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let (archive, new) =
+            (Archive::in_directory(folder.path()), Archive::in_directory(other.path()));
+        let [key, file] = ["key", "saved.db"].map(|it| files.path().join(it).display().to_string());
+        stdout(archive.command(&format!("keygen {key}")).await);
+        let mut cluster = archive.cluster(1);
+        cluster.members[0].set_flag("backup-key-file", &key);
+        cluster.members[0].start();
+        assert_archives(&mut cluster).await;
+        stdout(client(&cluster, &format!("snapshot save {file}")).await);
+        let member = &mut cluster.members[0];
+        member.terminate();
+        member.remove_flag("backup-key-file");
+        make_no_choice(member, &new);
+
+        stdout(archive.restore(member, &format!("--backup-key-file={key}")).await);
+        is_refused(member, REFUSAL).await;
+        std::fs::remove_dir_all(member.data_dir()).unwrap();
+        raft_kv("snapshot restore").arg(file).args(member.restore_flags()).succeeds();
+        is_refused(member, REFUSAL).await;
     });
 }
