@@ -7,7 +7,7 @@ mod bitnami;
 
 use server::ServerName;
 use server::settings::flags::{self, Invocation};
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -22,10 +22,7 @@ const ETCD_VOLUME: &str = "/var/lib/etcd";
 
 /// Replaces the process with the command that the container's arguments stand for.
 pub fn run(words: Vec<OsString>) -> ExitCode {
-    let is_set = |variable: &str| {
-        std::env::var_os(variable)
-            .is_some_and(|it| !["", "false", "0"].iter().any(|off| it == *off))
-    };
+    let is_set = |variable: &str| std::env::var_os(variable).is_some_and(|it| is_on(variable, &it));
     let checked = command(words, &is_set, default_data_directory).and_then(|words| {
         if starts_member(&words) {
             bitnami::check_settings()?;
@@ -169,6 +166,13 @@ fn command(
     Ok(words)
 }
 
+fn is_on(variable: &str, value: &OsStr) -> bool {
+    match variable {
+        "ALLOW_NONE_AUTHENTICATION" => value.to_str().is_some_and(bitnami::is_yes),
+        _ => !["", "false", "0"].iter().any(|off| value == *off),
+    }
+}
+
 /// Refuses the default of all addresses, unless clients must identify themselves or need not.
 fn check_may_listen_everywhere(is_set: &dyn Fn(&str) -> bool) -> Result<(), String> {
     // A standby has its source's users, whatever its password is. A server's certificate stops no client.
@@ -227,6 +231,12 @@ mod tests {
         }
         let imports = command(Vec::new(), &|name| name == "ETCD_IMPORT_ETCD_DATA", |_| Ok(None));
         assert!(imports.unwrap_err().contains("set ETCD_LISTEN_CLIENT_URLS"));
+    }
+
+    #[test]
+    fn only_a_yes_allows_open_service() {
+        let allows = |it: &str| is_on("ALLOW_NONE_AUTHENTICATION", it.as_ref());
+        assert_eq!(["yes", "True", "no", "off"].map(allows), [true, true, false, false]);
     }
 
     #[test]

@@ -23,11 +23,14 @@ pub fn check_settings() -> Result<(), String> {
     check(&variables.filter(|(_, value)| !value.is_empty()).collect(), file)
 }
 
+/// Returns whether Bitnami's scripts take a value for true.
+pub(super) fn is_yes(value: &str) -> bool {
+    ["yes", "true", "1"].contains(&value.to_lowercase().as_str())
+}
+
 fn check(variables: &BTreeMap<String, String>, file: Option<String>) -> Result<(), String> {
     let has = |name: &str| variables.contains_key(name);
-    let is_yes = |name: &str| {
-        variables.get(name).map(|it| ["yes", "true", "1"].contains(&it.to_lowercase().as_str()))
-    };
+    let is_yes = |name: &str| variables.get(name).map(|it| is_yes(it));
     let file = variables.get("ETCD_CONF_FILE").or(file.as_ref());
     Err(if let Some(name) = variables.keys().find(|name| name.starts_with("ETCD_CFG_")) {
         format!(
