@@ -20,6 +20,8 @@ NO_LOGIN = "user name is empty"
 def check_defaults(folder: Path) -> None:
     """Checks the chart's row in docs/reference/defaults.md, from outside the pods."""
     release = Release(folder, "default", NO_PAUSES)
+    restore = release.command("install", "restore.enabled=true,backup.url=s3://bucket/kv")
+    require_refusal(restore, "restored users keep their passwords")
     notes = release.helm("install")
     release.verify(3)
     password = run(re.findall(r"kubectl get secret .*", notes)[0])
