@@ -242,6 +242,7 @@ rehearsals_leave_production_alone() {
     step detach
     raft-kv put /secret rehearsal
     fails_with "is a detached copy" "$program" setup app shop --dir raft-kv-standby
+    fails_with "is a detached copy" "$program" setup revoke shop --dir raft-kv-standby
     application_works
     step reattach
     step verify
@@ -255,6 +256,9 @@ staging_copy_leaves_production_alone() {
     step staging
     as raft-kv-staging/app-shop put /shop/staging test
     [ -z "$(as raft-kv-cluster/admin get /shop/staging)" ]
+    # The refresh ends with `status`, which fails if the member has lost this revocation.
+    raft-kv setup app tester --dir raft-kv-staging
+    raft-kv setup revoke tester --dir raft-kv-staging
     step refresh-staging
     wait_until as raft-kv-staging/app-shop put /shop/refreshed test
     [ -z "$(as raft-kv-staging/admin get /shop/staging)" ]

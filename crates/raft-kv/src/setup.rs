@@ -8,6 +8,7 @@ mod given_settings;
 mod install;
 mod issued;
 mod later_members;
+mod locks;
 mod machine;
 mod pairs;
 mod plan;
@@ -110,8 +111,23 @@ pub struct Cluster {
     directory: ClusterDirectory,
 }
 
+impl Command {
+    /// Returns the existing directories that the command names, and may change.
+    fn directories(&self) -> Vec<&PathBuf> {
+        match self {
+            Command::Cluster(it) => it.standby_of.iter().chain([&it.directory.dir]).collect(),
+            Command::App(application::Options { directory, .. })
+            | Command::Revoke(revocation::Options { directory, .. })
+            | Command::Member { directory, .. }
+            | Command::Renew { directory, .. } => vec![&directory.dir],
+            Command::Install(_) | Command::Rebuild(_) | Command::CheckBackup { .. } => Vec::new(),
+        }
+    }
+}
+
 /// Runs a subcommand of `setup`.
 pub fn run(command: Command, global: &cli::Global) -> ExitCode {
+    let _locks = locks::acquire(&command.directories());
     let report = match command {
         _ if global.has_credentials() => {
             Err("setup uses its own certificates; omit the TLS and user flags".to_owned())
@@ -161,7 +177,12 @@ fn cluster(options: Cluster) -> Result<String, String> {
                 directory.dir.display()
             ));
         }
-        Some(_) => directory.update(&plan, Renewal::Never)?,
+        Some(present) => {
+            if has_new_names {
+                pairs::refuse_detached(&directory, &present, "its shared names are the primary's")?;
+            }
+            directory.update(&plan, Renewal::Never)?
+        }
         None if plan.backup_url.is_none() && !options.no_backup => {
             return Err("a new cluster needs an archive for its backup; add --backup-url, or \
                         --no-backup if its data may be lost"
@@ -201,9 +222,8 @@ fn add(
     replace: Option<String>,
 ) -> Result<String, String> {
     let (mut plan, name) = (directory.plan()?, member.name.clone());
-    let lockout = replace
-        .as_ref()
-        .map(|it| format!("Then lock out the old machine with `raft-kv setup revoke {it}`.\n"));
+    let revoke = replace.as_ref().map(|it| directory.command(&format!("revoke {it}")));
+    let lockout = revoke.map(|it| format!("Then lock out the old machine with {it}.\n"));
     let lockout = lockout.unwrap_or_default();
     let is_same_name = replace.as_ref() == Some(&name);
     let renewal = if is_same_name { Renewal::NewMember(&name) } else { Renewal::Never };

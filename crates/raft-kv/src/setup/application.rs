@@ -10,7 +10,7 @@ use super::plan::Plan;
 use super::programs::Program;
 use super::revocation::send_revocations;
 use super::rights::{Grant, Rights};
-use super::{bundle, issued, probe};
+use super::{bundle, issued, pairs, probe};
 
 /// Long enough for the first election of a cluster that has just been installed.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -30,7 +30,7 @@ pub struct Options {
     #[arg(long)]
     force: bool,
     #[command(flatten)]
-    directory: ClusterDirectory,
+    pub directory: ClusterDirectory,
 }
 
 /// Creates the user, and only then writes its certificate. Returns a report.
@@ -62,8 +62,9 @@ pub fn run(options: &Options) -> Result<String, String> {
         files.retain(|it| it.0 != file.0);
         files.push(file);
     }
+    check_role(directory, &plan)?;
     crate::backup::block_on(async {
-        create_user(&administrator(directory, &plan)?, options, &plan, &grant).await
+        create_user(&administrator(directory, &plan)?, options, &grant).await
     })?;
     let folder = directory.dir.join(folder_of(name));
     let next = match program.map(Program::places) {
@@ -78,18 +79,56 @@ pub fn run(options: &Options) -> Result<String, String> {
     Ok(format!("{}\nThe user {name} {right}\n{next}\n", directory.report(&directory.issue(files)?)))
 }
 
+/// Fails at a detached copy, and at a standby whose folder would lead to the primary through the
+/// shared name. A standby that relays is accepted, because it stands for the primary, as after a
+/// switchover.
+fn check_role(directory: &ClusterDirectory, plan: &Plan) -> Result<(), String> {
+    if plan.partners.is_empty() {
+        return Ok(());
+    }
+    let status = crate::backup::block_on(async {
+        let client = administrator(directory, plan)?;
+        // The first call waits for a leader, because a member that has just started may be behind.
+        let status = async {
+            client.auth_status().await?;
+            client.follow_status().await
+        };
+        status.await.map_err(|error: Error| {
+            format!(
+                "the cluster of {} does not serve: {error}. Check that it runs; after a \
+                 failover, set --dir to the new primary's directory",
+                directory.dir.display()
+            )
+        })
+    })?;
+    if probe::is_detached(&status) {
+        return Err(pairs::detached(directory, "the primary would accept its certificates too"));
+    }
+    let endpoint = plan.endpoints_of_applications();
+    if endpoint == plan.endpoints() || status.is_relaying || probe::is_primary(&status) {
+        return Ok(());
+    }
+    // An empty cluster is a new primary, or a standby before `follow start`.
+    let primary = pairs::other_primary(directory);
+    if primary.is_none() && probe::accepts_writes(&status) {
+        return Ok(());
+    }
+    Err(format!(
+        "the cluster of {} is not the primary, but the folder would lead there, to {endpoint}. For \
+         tests, make a staging copy, as docs/production.md describes. For production, {}; that \
+         folder also works after a failover",
+        directory.dir.display(),
+        pairs::use_primary(primary.as_ref())
+    ))
+}
+
 /// Creates a client with the administrator's certificate. Needs a runtime.
 fn administrator(directory: &ClusterDirectory, plan: &Plan) -> Result<Client, String> {
     let (ca, root) = (directory.ca()?, directory.client_pair("root", Renewal::Never)?);
     bundle::client(&plan.endpoints(), &ca, &root, TIMEOUT)
 }
 
-async fn create_user(
-    client: &Client,
-    options: &Options,
-    plan: &Plan,
-    grant: &Grant,
-) -> Result<(), String> {
+async fn create_user(client: &Client, options: &Options, grant: &Grant) -> Result<(), String> {
     let Options { name, directory, .. } = options;
     let failed = |error: Error| {
         format!(
@@ -101,16 +140,6 @@ async fn create_user(
         return Err("authentication has been disabled, so the certificate would have all rights; \
                     run `raft-kv auth enable` first"
             .to_owned());
-    }
-    if !plan.partners.is_empty()
-        && probe::is_detached(&client.follow_status().await.map_err(failed)?)
-    {
-        return Err(format!(
-            "the cluster of {} is a detached copy, and the primary would accept its certificates \
-             too. Test applications against a staging copy, as docs/production.md describes. For \
-             production, set --dir to the primary's directory, or promote this copy if that is lost",
-            directory.dir.display()
-        ));
     }
     let rights = Rights::read(client, name, applications(directory)?).await.map_err(failed)?;
     let has_others = rights.check(name, grant, options.force)?;
@@ -167,7 +196,8 @@ async fn require_earlier_keys_refused(
     if !valid.is_empty() {
         cli::print_error(format_args!(
             "Warning: the earlier certificates of {name} have these rights too. If a key has leaked, \
-             run `raft-kv setup revoke {name}`."
+             run {}.",
+            directory.command(&format!("revoke {name}"))
         ));
     }
     Ok(())

@@ -47,6 +47,11 @@ impl ClusterDirectory {
         self.dir.join(PLAN).exists()
     }
 
+    /// Returns a subcommand of `setup` as advice. Without `--dir`, it might act on another cluster.
+    pub fn command(&self, words: &str) -> String {
+        format!("`raft-kv setup {words} --dir {}`", quoting::shell_word(&self.dir))
+    }
+
     pub fn plan(&self) -> Result<Plan, String> {
         let path = self.dir.join(PLAN);
         let text = files::read_if_present(&path)?.ok_or_else(|| {
@@ -116,8 +121,8 @@ impl ClusterDirectory {
                 let plan = partner.plan().map_err(|_| {
                     format!(
                         "cannot read {}, the directory of a primary or standby. If it has moved, \
-                         repeat the standby's `raft-kv setup cluster` with --force. If that cluster is \
-                         gone, remove it from `partners` in cluster.json",
+                         repeat the standby's `raft-kv setup cluster` with --force and its --dir. If \
+                         that cluster is gone, remove it from `partners` in cluster.json",
                         partner.dir.display()
                     )
                 })?;
@@ -207,7 +212,11 @@ impl ClusterDirectory {
         let variables = if user == "root" {
             let of_client =
                 settings::of_client(&plan.endpoints(), "client", plan.backup_url.as_deref())?;
-            format!("{of_client}export {}=\"$raft_kv_folder/{SUMMARY}\"\n", cli::REVOKED_FILE)
+            let unset = if plan.backup_url.is_none() { settings::no_archive() } else { "".into() };
+            format!(
+                "{of_client}{unset}export {}=\"$raft_kv_folder/{SUMMARY}\"\n",
+                cli::REVOKED_FILE
+            )
         } else {
             settings::of_client(&plan.endpoints_of_applications(), "client", None)?
         };
@@ -323,9 +332,10 @@ impl ClusterDirectory {
             if !pair.is_trusted_by(&ca) {
                 return Err(format!(
                     "no CA in {} has signed the certificate {}; add the previous CA to that file, \
-                     and keep it until the certificates of `raft-kv setup renew --force` are in use",
+                     and keep it until the certificates of {} are in use",
                     self.dir.join("ca.crt").display(),
-                    subject.file_stem()
+                    subject.file_stem(),
+                    self.command("renew --force")
                 ));
             }
             return Ok(pair);

@@ -9,7 +9,8 @@ use super::settings::{COMMON_HEADING, assignments, parse};
 pub const COMMON: &str = "settings.env";
 pub const COMMON_TEMPLATE: &str = "\
 # Settings for all members, as NAME=value. Each flag of `raft-kv server` is a variable. After a
-# change, run `raft-kv setup renew`, install the bundles, and restart one member at a time.
+# change, run `raft-kv setup renew` with this directory as --dir, install the bundles, and restart
+# one member at a time.
 
 #ETCD_MEMORY_LIMIT=4GiB
 #ETCD_AUDIT_LOG=stdout
@@ -30,7 +31,7 @@ const TLS: [&str; 5] = [
 ];
 const LISTS: [&str; 2] = ["ETCD_CLIENT_CRL_FILE", "ETCD_PEER_CRL_FILE"];
 const APPEND_LIST: &str = "Append your revocation list, in PEM, to revoked.crl beside cluster.json, \
-                           and run `raft-kv setup renew`";
+                           and run `raft-kv setup renew --dir DIR`";
 
 /// Returns the settings for all members as lines of a member's settings, or the fault of their file.
 pub fn common(text: &str) -> Result<String, String> {
@@ -56,7 +57,7 @@ pub fn common(text: &str) -> Result<String, String> {
             }
             _ if name.ends_with("_FORCE_NEW_CLUSTER") => "That would split the cluster".to_owned(),
             _ if BACKUP.contains(&name) || name.starts_with("AWS_") => {
-                "Give the backup to `raft-kv setup cluster --force`".to_owned()
+                "Give the backup to `raft-kv setup cluster --force --dir DIR`".to_owned()
             }
             _ if LISTS.contains(&name) => APPEND_LIST.to_owned(),
             _ if name != meant && warnings_of(&meant, value).is_ok_and(|it| it.is_empty()) => {
@@ -142,8 +143,8 @@ pub fn check_overrides(text: &str, has_revocations: bool) -> Result<(), String> 
                 .to_owned()
         } else if BACKUP.contains(&name) {
             "but a restore reads the bundle's backup. Give the URL in use to `raft-kv setup cluster \
-             --force`, with its keys in backup.key beside cluster.json. Then remove that line, and \
-             install the new bundle"
+             --force --dir DIR`, with its keys in backup.key beside cluster.json. Then remove that \
+             line, and install the new bundle"
                 .to_owned()
         } else if LISTS.contains(&name) && has_revocations {
             format!("which hides the bundle's revocations. {APPEND_LIST}. Then remove that line")

@@ -1,4 +1,7 @@
 //! The command `setup install`, which makes all checks before it changes the machine.
+//!
+//! A bundle does not name its directory, so advice has the placeholder `--dir DIR`. Without that, a
+//! copied command would act on the default directory, which may be another cluster's.
 
 use std::io::{self, Write as _};
 use std::net::{TcpListener, ToSocketAddrs as _};
@@ -24,9 +27,9 @@ use crate::snapshots::read_dataset;
 pub const TOKEN: &str = "cluster-token";
 const WOULD_FOUND: &str = "the member would found an empty cluster, so nothing was installed. Start the \
     other members and retry, or add --restore if they are lost. Give a new cluster its own --backup-url \
-    with `raft-kv setup cluster --force`";
+    with `raft-kv setup cluster --force --dir DIR`";
 const MAY_BE_FOREIGN: &str = "nothing was installed. Give a new cluster its own --backup-url with \
-    `raft-kv setup cluster --force`, or add --force if that backup is this cluster's";
+    `raft-kv setup cluster --force --dir DIR`, or add --force if that backup is this cluster's";
 
 /// The arguments of `setup install`.
 #[derive(Debug, clap::Args)]
@@ -231,7 +234,7 @@ impl Installation<'_> {
         self.check_revocations()?;
         if !self.bundle.pair.is_valid() {
             return Err("the bundle's certificate is not valid now; check this machine's clock, \
-                        or run `raft-kv setup renew --force`"
+                        or run `raft-kv setup renew --force --dir DIR`"
                 .to_owned());
         }
         Ok(token.is_some())
@@ -260,7 +263,7 @@ impl Installation<'_> {
             format!(
                 "the bundle is for {name} at {host}, which is not an address of this machine: \
                  {error}. Use this machine's bundle, or correct the address with `raft-kv setup \
-                 member {name}=HOST --replace {name}`. If the cluster has never run, repeat \
+                 member {name}=HOST --replace {name} --dir DIR`. If the cluster has never run, repeat \
                  `raft-kv setup cluster` with another --dir instead"
             )
         })?;
@@ -291,8 +294,8 @@ impl Installation<'_> {
         if words.any(|word| word.starts_with("AGE-SECRET-KEY") && !wanted.contains(word)) {
             return Err(format!(
                 "{} has a key that the bundle lacks, and the archive may need it; add it to \
-                 backup.key beside cluster.json and run `raft-kv setup renew`, or move the file \
-                 away if the key is retired",
+                 backup.key beside cluster.json and run `raft-kv setup renew --dir DIR`, or move \
+                 the file away if the key is retired",
                 path.display()
             ));
         }
@@ -333,8 +336,8 @@ impl Installation<'_> {
             return Ok(());
         }
         Err("the member could not write its backup, so nothing was installed. Mount the directory \
-             and let the user raft-kv write to it, or correct the URL or the credentials with \
-             `raft-kv setup cluster --force`"
+             and let the user raft-kv write to it, or use `raft-kv setup cluster --force --dir DIR` \
+             to correct the URL or the credentials, or to give this cluster its own --backup-url"
             .to_owned())
     }
 
@@ -399,7 +402,7 @@ impl Installation<'_> {
         if !dataset.auth.is_enabled() {
             cli::print_error(
                 "The snapshot has no authentication, so the cluster gets the users of a new one. Run \
-                 `raft-kv setup app` for each application.",
+                 `raft-kv setup app NAME --dir DIR` for each application.",
             );
             dataset.auth = first_state().auth;
         }

@@ -82,7 +82,7 @@ impl Machine {
             if NO_ARCHIVE.iter().any(|it| archive.starts_with(it)) {
                 return Err(format!(
                     "the service cannot keep a backup in {path}; run `raft-kv setup cluster \
-                     --force` with a shared directory such as /mnt/backup/raft-kv"
+                     --force --dir DIR` with a shared directory such as /mnt/backup/raft-kv"
                 ));
             }
             // Not `ReadWritePaths=`, whose mount systemd would need at each start of the member.

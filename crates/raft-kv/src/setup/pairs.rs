@@ -9,6 +9,7 @@ use super::cluster_directory::ClusterDirectory;
 use super::files::{self, Files, with_sections_of};
 use super::given_settings::{self, COMMON};
 use super::plan::Plan;
+use super::probe;
 use super::settings::REVOKED;
 
 /// The directory of the primary.
@@ -38,6 +39,10 @@ impl Primary {
         // The primary's applications use its first name.
         plan.shared_names.retain(|it| !self.plan.shared_names.contains(it));
         plan.shared_names = [&self.plan.shared_names[..], &plan.shared_names].concat();
+        if plan.shared_names != self.plan.shared_names {
+            refuse_detached(&self.directory, &self.plan, "its shared names are the primary's")
+                .map_err(|why| why.replace("--dir", "--standby-of"))?;
+        }
         add_partner(plan, &standby.dir, &self.directory.dir)
     }
 
@@ -95,6 +100,47 @@ pub fn update_others(directory: &ClusterDirectory) -> Result<String, String> {
     Ok(report)
 }
 
+/// Fails if the cluster of a directory responds as a detached copy, whose operator expects to change
+/// only the copy. `reach` describes how the command would affect the primary.
+pub fn refuse_detached(
+    directory: &ClusterDirectory,
+    plan: &Plan,
+    reach: &str,
+) -> Result<(), String> {
+    if plan.partners.is_empty()
+        || !probe::follow_status(directory, plan).is_some_and(|it| probe::is_detached(&it))
+    {
+        return Ok(());
+    }
+    Err(detached(directory, reach))
+}
+
+/// Returns the refusal of a command at a detached copy.
+pub fn detached(directory: &ClusterDirectory, reach: &str) -> String {
+    format!(
+        "the cluster of {} is a detached copy, and {reach}. For tests, make a staging copy, as \
+         docs/production.md describes. For production, {}, or promote this copy if the primary is lost",
+        directory.dir.display(),
+        use_primary(other_primary(directory).as_ref())
+    )
+}
+
+/// Returns the directory of another cluster of the pair that responds as the primary.
+pub fn other_primary(directory: &ClusterDirectory) -> Option<ClusterDirectory> {
+    let is_primary = |(plan, other): &(Plan, ClusterDirectory)| {
+        probe::follow_status(other, plan).is_some_and(|it| probe::is_primary(&it))
+    };
+    directory.family().ok()?.into_iter().skip(1).find(is_primary).map(|it| it.1)
+}
+
+/// Returns the advice to repeat a command with the primary's directory.
+pub fn use_primary(primary: Option<&ClusterDirectory>) -> String {
+    match primary.and_then(|it| it.dir.canonicalize().ok()) {
+        Some(dir) => format!("repeat the command with `--dir {}`", shell_word(dir)),
+        None => "set --dir to the primary's directory".to_owned(),
+    }
+}
+
 /// Returns a warning for each other cluster with other settings, which a failover would put in force.
 pub fn compare_settings(directory: &ClusterDirectory) -> String {
     let path = |it: &ClusterDirectory| it.dir.join(COMMON);
@@ -105,9 +151,9 @@ pub fn compare_settings(directory: &ClusterDirectory) -> String {
     let others = directory.family().unwrap_or_default().into_iter().map(|it| it.1);
     let warning = |other: ClusterDirectory| {
         format!(
-            "Warning: {} has other settings. Unless that is intended, change it too, and run \
-             `raft-kv setup renew` with that --dir.\n",
-            path(&other).display()
+            "Warning: {} has other settings. Unless that is intended, change it too, and run {}.\n",
+            path(&other).display(),
+            other.command("renew")
         )
     };
     let own = settings(directory);

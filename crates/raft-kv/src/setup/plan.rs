@@ -67,7 +67,7 @@ impl Plan {
         if let Some(new) = wanted.members.iter().find(|it| !is_in(&self.members, it)) {
             return Err(format!(
                 "the directory describes a cluster without {} at {}; add or replace a member with \
-                 `raft-kv setup member`, or choose another --dir for a new cluster",
+                 `raft-kv setup member` and this --dir, or choose another --dir for a new cluster",
                 new.name, new.host
             ));
         }

@@ -11,8 +11,10 @@ use raft_kv_client::transport::Endpoint;
 use replica::Ancestry;
 
 use super::bundle::{self, Bundle};
-use super::plan::Member;
+use super::cluster_directory::{ClusterDirectory, Renewal};
+use super::plan::{Member, Plan};
 use crate::backup::block_on;
+use crate::cert::Pair;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -31,7 +33,7 @@ pub enum ProbeError {
 /// Returns a member's list of members. Needs a quorum, as a join does.
 pub fn member_list(bundle: &Bundle, member: &Member) -> Result<MemberListResponse, ProbeError> {
     let url = member.client_url();
-    connect(bundle, &url)?;
+    connect(&bundle.ca, &bundle.pair, &url)?;
     block_on(async {
         let client = bundle::client(&url, &bundle.ca, &bundle.pair, TIMEOUT)?;
         client.member_list(true).await.map_err(|error| error.to_string())
@@ -42,7 +44,7 @@ pub fn member_list(bundle: &Bundle, member: &Member) -> Result<MemberListRespons
 /// Returns a member's view of all members. Uses the peer port, which responds without a quorum.
 pub fn status(bundle: &Bundle, member: &Member) -> Result<StatusResponse, ProbeError> {
     let url = member.peer_url();
-    connect(bundle, &url)?;
+    connect(&bundle.ca, &bundle.pair, &url)?;
     block_on(async {
         let client = bundle::client(&url, &bundle.ca, &bundle.pair, TIMEOUT)?;
         client.member_status().await.map_err(|error| error.to_string())
@@ -52,20 +54,38 @@ pub fn status(bundle: &Bundle, member: &Member) -> Result<StatusResponse, ProbeE
 
 /// Returns the endpoints of another cluster of the pair that accepts writes to their data.
 pub fn other_primary(bundle: &Bundle) -> Option<String> {
-    let is_primary = |urls: &&String| {
+    let responds_as_primary = |urls: &&String| {
         let status = block_on(async {
             let pair = bundle.follower.as_ref().unwrap_or(&bundle.pair);
             let client = bundle::client(urls, &bundle.ca, pair, 2 * TIMEOUT)?;
             client.follow_status().await.map_err(|error| error.to_string())
         });
-        // A standby is empty until `follow start`.
-        status.is_ok_and(|it| {
-            matches!(it.state(), State::Primary | State::Promoted)
-                && it.revision > 1
-                && !is_detached(&it)
-        })
+        status.is_ok_and(|it| is_primary(&it))
     };
-    bundle.partner_urls.iter().find(is_primary).cloned()
+    bundle.partner_urls.iter().find(responds_as_primary).cloned()
+}
+
+/// Returns the role of a directory's cluster, from the first member that responds.
+pub fn follow_status(directory: &ClusterDirectory, plan: &Plan) -> Option<follow::StatusResponse> {
+    let (ca, root) = (directory.ca().ok()?, directory.client_pair("root", Renewal::Never).ok()?);
+    plan.members.iter().map(Member::client_url).find_map(|url| {
+        connect(&ca, &root, &url).ok()?;
+        let status = block_on(async {
+            let client = bundle::client(&url, &ca, &root, TIMEOUT)?;
+            client.follow_status().await.map_err(|error| error.to_string())
+        });
+        status.ok()
+    })
+}
+
+/// Returns whether a cluster accepts writes to the data of its pair. An empty one does not count,
+/// because a standby is empty until `follow start`.
+pub fn is_primary(status: &follow::StatusResponse) -> bool {
+    accepts_writes(status) && status.revision > 1 && !is_detached(status)
+}
+
+pub fn accepts_writes(status: &follow::StatusResponse) -> bool {
+    matches!(status.state(), State::Primary | State::Promoted)
 }
 
 /// Returns whether a cluster of a pair is a detached copy, or a restore of one that has not become the
@@ -82,8 +102,8 @@ pub fn has_had_leader(status: &StatusResponse) -> bool {
 }
 
 /// Connects once. A client would retry until its timeout, and report the cause only as text.
-fn connect(bundle: &Bundle, url: &str) -> Result<(), ProbeError> {
-    let options = bundle::options(&bundle.ca, &bundle.pair).connect_timeout(TIMEOUT);
+fn connect(ca: &str, pair: &Pair, url: &str) -> Result<(), ProbeError> {
+    let options = bundle::options(ca, pair).connect_timeout(TIMEOUT);
     let failure = block_on(async {
         let endpoint = Endpoint::new(url, &options).map_err(|error| error.to_string())?;
         Ok(endpoint.open_stream().await.err())

@@ -59,10 +59,13 @@ pub fn run(Options { folders, directory }: &Options) -> Result<String, String> {
         bundle.plan = plan.clone();
         all.push((format!("{}.bundle", bundle.member.name).into(), bundle.encode()));
     }
-    Ok(directory.create(plan, all)?
-        + "\nInstall each bundle with `raft-kv setup install --force BUNDLE`. Members need no restart, \
-           and then\naccept the new administrator. Before the next `setup renew`, repeat `raft-kv \
-           setup app` for each\napplication, and give it its new folder.\n")
+    Ok(format!(
+        "{}\nInstall each bundle with `raft-kv setup install --force BUNDLE`. Members need no restart, \
+         and then\naccept the new administrator. Before the next `setup renew`, repeat\n{} for each \
+         application, and give it its new folder.\n",
+        directory.create(plan, all)?,
+        directory.command("app NAME")
+    ))
 }
 
 /// Reads an installed folder. The plan has no members, and no founders, so that it founds nothing.

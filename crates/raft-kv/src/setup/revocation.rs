@@ -6,12 +6,12 @@ use std::time::Duration;
 use proto::status::MemberPart;
 use raft_kv_client::{Client, Code, Error};
 
-use super::bundle;
 use super::cluster_directory::{ClusterDirectory, Renewal, folder_of};
 use super::files::{cannot_write, with_sections_of};
 use super::issued::{self, Issued, Owner};
 use super::plan::Plan;
 use super::settings::REVOKED;
+use super::{bundle, pairs};
 use crate::backup::block_on;
 use crate::cert::revocation_list;
 
@@ -30,7 +30,7 @@ pub struct Options {
     #[arg(long)]
     keep_latest: bool,
     #[command(flatten)]
-    directory: ClusterDirectory,
+    pub directory: ClusterDirectory,
 }
 
 /// The effect of a revocation.
@@ -62,6 +62,11 @@ pub fn run(options: &Options) -> Result<String, String> {
             format!("{why}. The {gap}. `raft-kv user delete` ends a user's access to keys")
         })
     })?;
+    // Only a copy's own directory can revoke its members, and production uses none of them.
+    if matches!(effect.owner, Owner::Client(_)) {
+        let reach = "the primary would refuse the certificates too";
+        pairs::refuse_detached(&options.directory, &pair[0].0, reach)?;
+    }
     require_one_latest(&effect, &pair)?;
     block_on(require_unused(&effect, &pair[0].1, &pair[0].0))?;
     let mut report = String::new();
@@ -72,14 +77,15 @@ pub fn run(options: &Options) -> Result<String, String> {
     block_on(lock_out(&effect, &pair))?;
     let name = &options.name;
     let mut report = format!("\nRevoked certificates of {name}: {}.", effect.serials.len());
-    report += match (&effect.owner, effect.is_removed) {
-        (Owner::Client(_), true) => " Its user is deleted.",
-        (Owner::Client(_), false) => " It keeps its latest one.",
-        (Owner::Member(_), true) => "",
-        (Owner::Member(_), false) => {
+    report += &match (&effect.owner, effect.is_removed) {
+        (Owner::Client(_), true) => " Its user is deleted.".to_owned(),
+        (Owner::Client(_), false) => " It keeps its latest one.".to_owned(),
+        (Owner::Member(_), true) => String::new(),
+        (Owner::Member(_), false) => format!(
             " It keeps its latest one, because cluster.json lists it.\nIf it was removed, drop it with \
-             `raft-kv setup cluster --force`, and repeat this command."
-        }
+             {}, and repeat this command.",
+            options.directory.command("cluster --force")
+        ),
     };
     report += "\nThe members now refuse these certificates, and close their connections. Install the \
                bundles when\nit suits you, so that this also holds after a restore of an earlier state.\n";
@@ -122,8 +128,10 @@ fn decide(
     let serials = Vec::from_iter(revoked.map(|it| it.1.clone()));
     if serials.is_empty() {
         return Err(format!(
-            "{name} has only the certificate that is in use. Replace a lost member with `raft-kv \
-             setup member --replace` first, or a leaked key with `raft-kv setup renew --force`"
+            "{name} has only the certificate that is in use. Replace a lost member with {} first, \
+             or a leaked key with {}",
+            options.directory.command(&format!("member NAME=HOST --replace {name}")),
+            options.directory.command("renew --force")
         ));
     }
     Ok(Effect { owner, is_removed, serials })
@@ -143,8 +151,9 @@ fn require_one_latest(effect: &Effect, pair: &[(Plan, ClusterDirectory)]) -> Res
         }
         _ => format!(
             "{} each have a latest certificate; remove all but the one to keep. Whoever uses another \
-             then needs a new one from `raft-kv setup app`",
-            folders.join(" and ")
+             then needs a new one from {}",
+            folders.join(" and "),
+            pair[0].1.command(&format!("app {name}"))
         ),
     };
     Err(format!("nothing was revoked, because {why}"))

@@ -13,7 +13,8 @@ pub struct Rights {
     has_certificate: bool,
     /// The permissions of all roles but `root`.
     permissions: BTreeMap<String, Vec<Permission>>,
-    /// Another application that has the role `root`.
+    /// Another user with a certificate of `setup app` and the role `root`: an API server, or an
+    /// administrator.
     root_application: Option<String>,
 }
 
@@ -83,7 +84,8 @@ impl Rights {
     /// Decides whether a user may get these rights. Returns whether it has others too.
     ///
     /// `is_forced` accepts either those or newly shared keys, so that an operator who adds a further
-    /// prefix does not share it unawares.
+    /// prefix does not share it unawares. It always accepts a prefix beside a user with the role
+    /// `root`, which may be an administrator.
     pub fn check(&self, name: &str, grant: &Grant, is_forced: bool) -> Result<bool, String> {
         let (role, mut roles) = (grant.role(name), self.roles.iter().flatten());
         let own = self
@@ -95,8 +97,9 @@ impl Rights {
         let has_others =
             roles.clone().any(|it| Some(it.as_str()) != role) || !own.iter().all(is_wanted);
         let is_granted = own.iter().any(is_wanted) || roles.any(|it| it == "root");
+        let reaches_others = *grant == Grant::Root || self.shared_role(name, grant).is_some();
         match self.sharing(name, grant).filter(|_| !(is_granted && self.has_certificate)) {
-            Some(why) if has_others && !is_granted => Err(format!(
+            Some(why) if has_others && !is_granted && reaches_others => Err(format!(
                 "{why}. {name} has other rights already, so to share keys on purpose, use `raft-kv \
                  role grant-permission` or `user grant-role`"
             )),
@@ -110,8 +113,8 @@ impl Rights {
         }
     }
 
-    /// Describes the keys that a grant would share with others, in either direction, and the remedy.
-    fn sharing(&self, name: &str, grant: &Grant) -> Option<String> {
+    /// Returns another's role whose keys a grant would reach.
+    fn shared_role(&self, name: &str, grant: &Grant) -> Option<&String> {
         let is_shared = |it: &Permission| match grant {
             Grant::Prefix(wanted) => overlaps(it, wanted),
             _ => true,
@@ -119,12 +122,16 @@ impl Rights {
         let mut others = self.permissions.iter().filter(|(role, _)| {
             grant.role(name) != Some(role) && !self.roles.iter().flatten().any(|it| it == *role)
         });
-        let role = others.find(|(_, all)| all.iter().any(is_shared)).map(|it| it.0);
-        Some(match (grant, role, &self.root_application) {
+        others.find(|(_, all)| all.iter().any(is_shared)).map(|it| it.0)
+    }
+
+    /// Describes the keys that a grant would share with others, in either direction, and the remedy.
+    fn sharing(&self, name: &str, grant: &Grant) -> Option<String> {
+        Some(match (grant, self.shared_role(name, grant), &self.root_application) {
             (Grant::Nothing, ..) | (_, None, None) => return None,
-            (_, _, Some(user)) => format!(
-                "the application {user} has the role root, so it could use the keys of {name} too; \
-                 give {name} a cluster of its own"
+            (_, None, Some(user)) => format!(
+                "the user {user} has the role root, so it could use the keys of {name} too. That is \
+                 expected of an administrator. Beside an API server, give {name} a cluster of its own"
             ),
             (Grant::Root, Some(role), _) => format!(
                 "an API server needs the role root, so it could use the keys of the role {role} too; \

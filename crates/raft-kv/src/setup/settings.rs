@@ -93,6 +93,15 @@ export ETCDCTL_KEY="$raft_kv_folder/{stem}.key"
     Ok(text)
 }
 
+/// Returns the line that removes the archive of another cluster from an administrator's shell.
+pub fn no_archive() -> String {
+    format!(
+        "unset ETCD_BACKUP_URL ETCD_BACKUP_KEY_FILE {} {}\n",
+        cli::BACKUP_URL,
+        cli::BACKUP_KEY_FILE
+    )
+}
+
 /// Returns a line for each variable, with `prefix` in front of its name.
 pub fn assignments(prefix: &str, variables: &[(&str, &str)]) -> Result<String, String> {
     let mut text = String::new();

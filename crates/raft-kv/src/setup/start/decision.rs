@@ -110,7 +110,7 @@ impl Facts<'_> {
             if !list.members.iter().any(|member| member.id == stored.member) {
                 return Err(format!(
                     "{path} holds the data of a removed member; to add this machine again, move the \
-                     directory away, and use a bundle of `raft-kv setup member`"
+                     directory away, and use a bundle of `raft-kv setup member --dir DIR`"
                 ));
             }
         }
@@ -161,8 +161,8 @@ impl Facts<'_> {
         if let Some(unknown) = unknown.filter(|_| find(&own.entry()).is_none()) {
             return Err(format!(
                 "the bundle is outdated: it lacks the member {} at {}, which may have replaced {}. To \
-                 add this machine, run `raft-kv setup member` for it and for any member that \
-                 cluster.json lacks, and install the new bundle",
+                 add this machine, run `raft-kv setup member --dir DIR` for it and for any member \
+                 that cluster.json lacks, and install the new bundle",
                 unknown.name,
                 unknown.peer_urls.join(","),
                 own.name
