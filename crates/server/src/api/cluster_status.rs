@@ -1,6 +1,8 @@
 //! The service `raftkv.status.v1.ClusterStatus`: the state of all members, from any one.
 //!
 //! Members send each other complete parts. The member that serves a client applies its rights.
+//! Without authentication there is no proof, so a member that the client port would refuse cannot be
+//! told from a stranger. Both get the part that any user sees.
 
 use super::access::authorize;
 use super::cluster_health::report;
@@ -52,19 +54,34 @@ pub(super) const RPCS: &[Rpc] = &[
 /// Serves `Part`. It checks the rights itself, because the peer port applies no [`Rule`].
 fn serve_part(service: &Arc<Shared>, caller: &Caller, message: Bytes, call: Call) {
     let (service, actor) = (Arc::clone(service), caller.actor.clone());
-    call.answer_in_task(message, move |request| service.authorized_part(actor, request));
+    let is_stranger = caller.is_stranger;
+    call.answer_in_task(message, move |it| service.authorized_part(actor, is_stranger, it));
 }
 
 impl Shared {
     async fn authorized_part(
         self: Arc<Self>,
         actor: Actor,
+        is_stranger: bool,
         request: pb::PartRequest,
     ) -> Result<pb::MemberPart, Status> {
-        if !member_proof::is_valid(self.published.load().cluster.auth.token_key(), &request.proof) {
+        let has_proof =
+            member_proof::is_valid(self.published.load().cluster.auth.token_key(), &request.proof);
+        if !has_proof {
             authorize(&self.published.load(), &actor, Action::Administer)?;
         }
-        self.own_part(Holder::default(), request.activity).await
+        if has_proof || !is_stranger {
+            return self.own_part(Holder::default(), request.activity).await;
+        }
+        if request.activity.is_some() {
+            return Err(Status::permission_denied(
+                "raft-kv: on the peer port, the log and the load need a certificate that identifies \
+                 a member, or enabled authentication; use this member's client URL",
+            ));
+        }
+        let mut part = self.own_part(Holder::default(), None).await?;
+        redact(&mut part);
+        Ok(part)
     }
 
     async fn gather_status(

@@ -5,6 +5,7 @@ use std::fs;
 use bytes::Bytes;
 use prost::Message;
 use proto::members::{HealthRequest, JoinRequest};
+use proto::status::{ActivityRequest, MemberPart, PartRequest};
 use raft_kv_client::{Options, Tls};
 use rcgen::CertificateParams;
 use tonic::Code;
@@ -17,6 +18,7 @@ use crate::support::store::until;
 const REFUSED: &str = "--join needs a peer certificate that identifies a member";
 const JOIN: &str = "/raftkv.members.v1.Members/Join";
 const REPORT: &str = "/raftkv.members.v1.ClusterHealth/Report";
+const PART: &str = "/raftkv.status.v1.ClusterStatus/Part";
 const REPLICATION: [&str; 2] = ["/raftkv.peer.v1.Peer/Connect", "/raftkv.peer.v1.Peer/FetchPieces"];
 
 /// Connects to the peer port with a new certificate of `ca`.
@@ -34,6 +36,18 @@ async fn may_join(connection: &Connection, number: u16) -> bool {
         JoinRequest { name, peer_urls, adds: true, feature_level: u32::MAX, ..Default::default() };
     let joined = connection.call(JOIN, request.encode_to_vec().into()).await;
     joined.inspect_err(|status| assert!(status.message().contains(REFUSED), "{status}")).is_ok()
+}
+
+async fn assert_gets_only_a_redacted_part(stranger: &Connection) {
+    for depth in [0, 3] {
+        let (mut request, mut activity) = (PartRequest::default(), ActivityRequest::default());
+        activity.depth = depth;
+        request.activity = Some(activity);
+        let refusal = stranger.call(PART, request.encode_to_vec().into()).await.unwrap_err();
+        assert_eq!(refusal.code(), Code::PermissionDenied);
+    }
+    let part = MemberPart::decode(stranger.call(PART, Bytes::new()).await.unwrap()).unwrap();
+    assert!(part.earliest_clients.is_empty() && part.following.unwrap().cluster_id == 0);
 }
 
 async fn enable_auth(member: &Member, ca: &Ca) {
@@ -71,6 +85,7 @@ async fn plain_peer_port_changes_nothing_for_a_caller_without_the_clients_certif
     test.verify = true;
     let refusal = stranger.call(REPORT, test.encode_to_vec().into()).await.unwrap_err();
     assert_eq!(refusal.code(), Code::PermissionDenied);
+    assert_gets_only_a_redacted_part(&stranger).await;
 
     let join = first.peer_url();
     let second = cluster.add();
@@ -85,6 +100,10 @@ async fn plain_peer_port_changes_nothing_for_a_caller_without_the_clients_certif
     let is_heard = |member: &proto::members::MemberStatus| member.lag.is_some();
     until("both respond", async || {
         root.member_status().await.unwrap().members.iter().all(is_heard)
+    })
+    .await;
+    until("the status has both parts", async || {
+        root.cluster_status(false).await.unwrap().members.iter().all(|it| it.overview.is_some())
     })
     .await;
 }
