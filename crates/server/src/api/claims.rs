@@ -54,6 +54,8 @@ pub(super) struct Claim {
 #[derive(Clone, Copy)]
 enum OnDrop {
     Keep,
+    /// This call has created the key. The member deletes it with its own rights, because the client
+    /// may have lost its permission, and the key would then block the queue until its lease expires.
     Delete,
     /// Another call with the same lease may have made the key, and may have told its client that it owns the name.
     DeleteIfWaiting,
@@ -327,7 +329,8 @@ impl Drop for Claim {
             match on_drop {
                 OnDrop::Keep => Ok(()),
                 OnDrop::Delete => {
-                    service.change_claim(&actor, &key, created, delete(&key)).await.map(drop)
+                    let deleted = service.change_claim(&Actor::Member, &key, created, delete(&key));
+                    deleted.await.map(drop)
                 }
                 OnDrop::DeleteIfWaiting => service.delete_if_waiting(&actor, &prefix, &key).await,
             }

@@ -270,7 +270,7 @@ fn idle_watchers_observers_and_waiting_claims_end_when_they_lose_their_permissio
         unaffected.next::<pb::WatchResponse>().await.unwrap();
         root.put("a/holder", "").await.unwrap();
         let losses = ["permission", "role", "deleted role", "password", "user", "enabled"];
-        for (claims, loss) in (2..).zip(losses) {
+        for loss in losses {
             let _ = root.user_add("a", Some(PASSWORD)).await;
             let _ = root.role_add("a").await;
             root.user_change_password("a", PASSWORD).await.unwrap();
@@ -296,8 +296,7 @@ fn idle_watchers_observers_and_waiting_claims_end_when_they_lose_their_permissio
             let lock =
                 tokio::spawn(async move { waiter.call("/v3lockpb.Lock/Lock", lock.into()).await });
             let all = pb::RangeRequest { range_end: "a0".into(), ..get_request("a/") };
-            until("it waits", async || user.range(all.clone()).await.unwrap().count == claims)
-                .await;
+            until("it waits", async || user.range(all.clone()).await.unwrap().count == 2).await;
             match loss {
                 "permission" => root.role_revoke_permission("a", "a", "a~").await.map(drop),
                 "role" => root.user_revoke_role("a", "a").await.map(drop),
@@ -314,6 +313,9 @@ fn idle_watchers_observers_and_waiting_claims_end_when_they_lose_their_permissio
                 lock.await.unwrap().unwrap_err();
             };
             tokio::time::timeout(START_LIMIT, ends).await.expect(loss);
+            let queue = raft_kv_client::Get::prefix("a/");
+            until("its key is gone", async || root.get(queue.clone()).await.unwrap().count == 1)
+                .await;
         }
     });
 }
