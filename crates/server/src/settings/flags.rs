@@ -3,11 +3,12 @@
 //!
 //! This file reads names and syntax; the meaning of a value is in [`crate::settings`].
 
+use crate::base::urls::Url;
 use crate::settings::auth::PASSWORD_FLAGS;
 use crate::settings::file::ConfigFile;
 use crate::settings::flag_help::lists;
 use crate::settings::flag_names::{self, current_name, find, nearest, retired};
-use crate::settings::flag_table::{RETIRED, Use, ValueType};
+use crate::settings::flag_table::{Flag, RETIRED, Use, ValueType};
 use raft_kv_client::transport::refuse_credentials;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -239,8 +240,7 @@ fn complete(
     }
 }
 
-/// Refuses a flag or variable of [`SECURITY`] whose value the file would change or drop. A default
-/// value asks for no protection.
+/// Refuses a flag or variable that protects the member, if the file would override it.
 fn check_no_protection_is_lost(
     file: &ConfigFile,
     given: &Flags,
@@ -251,12 +251,7 @@ fn check_no_protection_is_lost(
         (variable.clone(), flag_name(variable).and_then(|name| find(&name)), value)
     });
     for (source, flag, value) in flags.chain(variables) {
-        let Some(flag) = flag.filter(|it| lists(SECURITY, it.name)) else { continue };
-        let in_file = file.values().find(|(name, _)| *name == flag.name).map(|(_, value)| value);
-        let is_overridden = flag.is_in_etcd || in_file.is_some();
-        let equals = |other: &str| flag.kind.normalize(other) == flag.kind.normalize(value);
-        let is_kept = equals(flag.default) || in_file.as_deref().is_some_and(equals);
-        if is_overridden && !is_kept && !value.is_empty() {
+        if flag.is_some_and(|flag| loses_protection(file, flag, value)) {
             return Err(FlagError::File(format!(
                 "the configuration file {} would override {source}, which protects this member; move \
                  its value into the file, or remove it",
@@ -265,6 +260,26 @@ fn check_no_protection_is_lost(
         }
     }
     Ok(())
+}
+
+/// Returns whether the file would change or drop a value of [`SECURITY`], or replace a listen URL
+/// that has TLS with a plain one. A default value asks for no protection.
+fn loses_protection(file: &ConfigFile, flag: &Flag, value: &str) -> bool {
+    let of_file = |key: &str| file.values().find(|(name, _)| *name == key).map(|(_, it)| it);
+    let in_file = of_file(flag.name);
+    if flag.name.starts_with("listen-") {
+        let [asked, served] = [value, in_file.as_deref().unwrap_or(flag.default)]
+            .map(|urls| Url::parse_list(urls).unwrap_or_default());
+        return asked.iter().any(|url| url.is_tls() && !served.contains(url))
+            && served.iter().any(|url| !url.is_tls() && !asked.contains(url));
+    }
+    // A file with the password takes precedence over the password itself.
+    let is_outranked = flag.name == "root-password"
+        && of_file("root-password-file").is_some_and(|path| !path.is_empty());
+    let is_overridden = flag.is_in_etcd || in_file.is_some() || is_outranked;
+    let equals = |other: &str| flag.kind.normalize(other) == flag.kind.normalize(value);
+    let is_kept = equals(flag.default) || in_file.as_deref().is_some_and(equals);
+    lists(SECURITY, flag.name) && is_overridden && !is_kept && !value.is_empty()
 }
 
 /// Replaces the flags and variables with the settings of a file, as etcd does, and warns of them.

@@ -270,6 +270,25 @@ fn security_setting_that_the_file_would_override_is_refused() {
 }
 
 #[test]
+fn tls_listen_url_or_root_password_that_the_file_would_drop_is_refused() {
+    const TLS: &str = "https://127.0.0.1:1";
+    for (file, variable, value, is_refused) in [
+        ("name: a", "ETCD_LISTEN_CLIENT_URLS", TLS, true),
+        ("name: a", "ETCD_LISTEN_PEER_URLS", "unixs://a.sock", true),
+        ("listen-metrics-urls: http://127.0.0.1:1", "ETCD_LISTEN_METRICS_URLS", TLS, true),
+        ("name: a", "ETCD_LISTEN_METRICS_URLS", TLS, false),
+        ("name: a", "ETCD_LISTEN_CLIENT_URLS", "http://127.0.0.1:1", false),
+        ("listen-peer-urls: https://127.0.0.1:2", "ETCD_LISTEN_PEER_URLS", TLS, false),
+        ("listen-peer-urls: https://127.0.0.1:1,unix://a", "ETCD_LISTEN_PEER_URLS", TLS, false),
+        ("root-password-file: path", "ETCD_ROOT_PASSWORD", "a", true),
+    ] {
+        let why = read_with(file, &[], &[(variable, value)]).err().unwrap_or_default();
+        let refusal = format!("would override {variable}");
+        assert_eq!(why.contains(&refusal), is_refused, "{file}, {variable}={value}: {why}");
+    }
+}
+
+#[test]
 fn empty_root_password_is_refused_in_a_file_a_flag_and_a_variable() {
     for (flag, variable) in
         [("root-password", "ETCD_ROOT_PASSWORD"), ("root-password-file", "ETCD_ROOT_PASSWORD_FILE")]
