@@ -209,8 +209,11 @@ async fn unfence(client: &Client, yes: bool) -> Result<String, Failure> {
     }
     // Another cluster may have used later revisions, and must not be taken for the newer one.
     let is_promotion = status.session != 0 && status.fences != [0];
+    // The server adds this warning to the result of a promotion.
+    let warning = if is_promotion { None } else { password_warning(client).await };
     if !yes {
         require_terminal()?;
+        warning.iter().for_each(print_error);
         if is_promotion {
             let mut dry_run = request(Operation::PromoteWithoutSource, &[]);
             dry_run.is_dry_run = true;
@@ -229,7 +232,17 @@ async fn unfence(client: &Client, yes: bool) -> Result<String, Failure> {
     for id in status.fences {
         client.fence(id, true).await.map_err(explained)?;
     }
-    Ok("The cluster accepts writes again.".to_owned())
+    Ok(match warning {
+        Some(warning) => format!("The cluster is no longer fenced.\n{warning}"),
+        None => "The cluster accepts writes again.".to_owned(),
+    })
+}
+
+/// Returns a warning if a member has `--root-password` while authentication is off.
+async fn password_warning(client: &Client) -> Option<String> {
+    let survey = findings::Survey::of(&client.cluster_status(false).await.ok()?);
+    let member = survey.members.iter().find(|it| it.part.ignores_root_password)?;
+    Some(findings::password_warning(&quoting::one_line(&member.peer.name)))
 }
 
 /// Names the clusters that a promoted cluster fences once it accepts writes.

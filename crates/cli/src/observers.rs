@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 use tokio::task::JoinSet;
+use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
 use crate::failure::Failure;
@@ -99,18 +100,21 @@ pub(crate) async fn require_one_cluster(
     require_same_ids(ids.into_iter().map(of_keys))
 }
 
-/// Returns the cluster ids of several endpoints, and warns of endpoints that cannot be checked.
-async fn cluster_ids(
+/// Requests the cluster id and the identity at each of several endpoints.
+async fn ask_endpoints(
     session: &Session,
     endpoints: &[String],
     shared: Shared,
-) -> Result<Vec<Found>, Failure> {
-    let (mut calls, mut ids, limit) = (JoinSet::new(), Vec::new(), session.dial_timeout());
+) -> Result<Vec<(Result<Reply, Elapsed>, u64, String)>, Failure> {
+    let (mut calls, limit) = (JoinSet::new(), session.dial_timeout());
     for endpoint in endpoints.iter().filter(|_| endpoints.len() > 1) {
-        let (client, endpoint) = (session.client_of(endpoint)?, endpoint.clone());
+        // The client retries a refusal, and returns it only at its own timeout.
+        let client = session.client_of_with_timeout(endpoint, limit)?;
+        let endpoint = endpoint.clone();
         let port = session.endpoint(&endpoint)?;
         calls.spawn(async move {
-            let id = timeout(limit, ask_cluster_id(client.clone(), port, shared)).await;
+            let id = ask_cluster_id(client.clone(), port, shared);
+            let id = timeout(limit + PROBE_DELAY, id).await;
             let mut identity = 0;
             if matches!(id, Ok(Reply::Id(_))) && shared != Shared::Keys {
                 let report = timeout(limit, report_of(&client, false)).await;
@@ -119,8 +123,17 @@ async fn cluster_ids(
             (id, identity, endpoint)
         });
     }
-    let mut conflict = None;
-    for (result, identity, endpoint) in calls.join_all().await {
+    Ok(calls.join_all().await)
+}
+
+/// Returns the cluster ids of several endpoints, and warns of endpoints that cannot be checked.
+async fn cluster_ids(
+    session: &Session,
+    endpoints: &[String],
+    shared: Shared,
+) -> Result<Vec<Found>, Failure> {
+    let (mut ids, mut conflict) = (Vec::new(), None);
+    for (result, identity, endpoint) in ask_endpoints(session, endpoints, shared).await? {
         match result {
             Ok(Reply::Id(id)) => {
                 ids.extend(id.map(|cluster| Found { cluster, identity, endpoint }))
@@ -130,10 +143,13 @@ async fn cluster_ids(
                 code: Code::InvalidArgument | Code::Unauthenticated | Code::PermissionDenied,
                 message,
             })) => conflict = Some((endpoint, "refuses", message)),
-            Ok(Reply::Failed(Error::Unreachable { .. })) | Err(_) => {
+            Ok(Reply::Failed(Error::Unavailable { code: Code::Unavailable, message })) => {
+                warn_unchecked(&endpoint, &format!("it responds: {}", quoting::one_line(&message)));
+            }
+            Ok(Reply::Failed(Error::Unreachable { .. } | Error::Unavailable { .. })) | Err(_) => {
                 warn_unchecked(&endpoint, "if it is only slow, raise --dial-timeout");
             }
-            // A member that is starting, or a learner of etcd, serves no command either.
+            // An endpoint that refuses this call serves no command either.
             Ok(Reply::Failed(_)) => {}
             Ok(Reply::NoConnection(error)) => {
                 match error.get_ref().and_then(|it| it.downcast_ref::<HandshakeFailure>()) {

@@ -4,9 +4,11 @@
 //! first adds the state of members that run an older release.
 
 mod kind;
+mod password;
 mod rules;
 mod survey;
 
 pub use kind::Kind;
+pub use password::{PASSWORD_REMEDY, password_warning};
 pub use rules::Findings;
 pub use survey::{Member, Survey, backup_of, is_ca_flag};

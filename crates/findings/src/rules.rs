@@ -322,9 +322,11 @@ impl Findings {
 
     fn check_password(&mut self, member: &Member) {
         if member.part.ignores_root_password {
-            let cause = "--root-password is set, but authentication is off, so it will serve no \
-                         client once its cluster accepts writes";
-            let remedy = "Enable authentication at the primary, or remove the flag";
+            // Release 0.4.0 reports this at a primary too, and continues to serve there.
+            let cause = "--root-password is set, but authentication is off; in a primary cluster, \
+                         an upgraded member with that setting serves no client";
+            let remedy = "Enable authentication in the primary cluster, or restart the member \
+                          without the setting";
             self.add(Kind::PasswordIgnored, Some(member), cause, remedy);
         }
     }

@@ -12,8 +12,8 @@ pub const NO_LEADER: &str = "etcdserver: no leader";
 pub const CATCHING_UP: &str = "etcdserver: member is catching up; ask another one";
 /// A member serves no client, because authentication is off in spite of its settings.
 pub const UNPROTECTED: &str = "raft-kv: this member serves no client, because --root-password is set \
-    and authentication is off. Run `raft-kv user add root` with that password and then `raft-kv auth \
-    enable`, or restart the member without the setting";
+    and authentication is off. Give that password to `raft-kv user add root`, or to `raft-kv user \
+    passwd root` if root exists. Then run `raft-kv auth enable`. To stay open, restart the member without the setting";
 /// A request is refused beyond a limit of load.
 pub const TOO_MANY_REQUESTS: &str = "etcdserver: too many requests";
 /// A write meets a NOSPACE alarm.

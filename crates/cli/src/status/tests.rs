@@ -189,6 +189,16 @@ fn each_threshold_separates_no_problem_from_its_kind() {
 }
 
 #[test]
+fn ignored_password_of_an_older_member_is_not_said_to_wait_for_a_promotion() {
+    let mut survey = Survey::default();
+    survey.members.push(Default::default());
+    survey.members[0].part.ignores_root_password = true;
+    let problems = Findings::of(&survey).problems;
+    let problem = problems.iter().find(|it| it.kind == "password_ignored").unwrap();
+    assert!(problem.cause.contains("an upgraded member"), "{}", problem.cause);
+}
+
+#[test]
 fn each_reported_fault_has_its_kind() {
     assert_finds(&["alarm"], |it| it.overview.alarms.push(Default::default()));
     assert_finds(&["disk_full"], |it| it.health.members[1].ailment = "disk_full".to_owned());

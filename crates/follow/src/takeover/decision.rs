@@ -115,7 +115,7 @@ impl Candidate {
             // No generation would fence that primary, because the two do not know each other.
             Presence::Follows(urls) => Err(format!(
                 "the source responds, and follows another primary; run `raft-kv follow start {}`",
-quoting::shell_word(urls)
+                quoting::shell_word(urls)
             )),
             Presence::Fenced(generation) if is_forced => exceeds(generation),
             Presence::Serves(revision) if is_forced => exceeds(self.raised(revision)),

@@ -108,10 +108,15 @@ impl Shared {
             self.check_no_root_password("promote a cluster without authentication", alternative)?;
         }
         drop(state);
+        // These stay allowed, because the source may be lost.
+        let ends_following = matches!(
+            request.operation(),
+            pb::Operation::PromoteWithoutSource | pb::Operation::Detach
+        );
         let ((progress, mut steps), (result, mut outcome)) =
             (watch::channel(pb::RunResponse::default()), oneshot::channel());
         self.follower.submit(Job { request, progress, result })?;
-        let text = loop {
+        let mut text = loop {
             if let Ok(outcome) = tokio::time::timeout(FOLLOW_RESPONSE_INTERVAL, &mut outcome).await
             {
                 let outcome = outcome.map_err(|_| status::stopped())?;
@@ -120,6 +125,9 @@ impl Shared {
             let step = steps.borrow_and_update().clone();
             responses.send(&step).await?;
         };
+        if ends_following && let Some(warning) = self.password_warning() {
+            text = format!("{text}\n{warning}");
+        }
         let mut last = pb::RunResponse::default();
         (last.text, last.is_result) = (text, true);
         responses.send(&last).await

@@ -82,6 +82,13 @@ impl Shared {
         )))
     }
 
+    /// Returns the warning for a cluster that becomes a primary, if a member would be unprotected.
+    pub(super) fn password_warning(&self) -> Option<String> {
+        let state = self.published.load();
+        let holder = state.health.password_holder.filter(|_| !state.cluster.auth.is_enabled())?;
+        Some(findings::password_warning(&label(&state.known_members, holder)))
+    }
+
     /// Fails unless this is a hash of the password in the setting.
     async fn check_root_hash(&self, hash: Bytes) -> Result<(), Status> {
         let Some(setting) = self.config.auth.root_password.clone() else { return Ok(()) };

@@ -59,8 +59,7 @@ pub fn describe(ailment: Ailment) -> Description {
         Ailment::Unprotected => (
             "unprotected",
             "it serves no client because --root-password is set and authentication is off",
-            "Run `raft-kv user add root` with that password and then `raft-kv auth enable`, or \
-             restart the member without the setting",
+            findings::PASSWORD_REMEDY,
         ),
         Ailment::Unreachable => (
             "unreachable",

@@ -11,6 +11,12 @@ const FLAGS: [&str; 2] = ["--root-password=secret", "--bcrypt-cost=4"];
 const REFUSAL: &str = "serves no client, because --root-password is set";
 const READY: &str = "ready to serve client requests";
 
+/// Checks that a text names the consequence of the setting, and both remedies.
+fn assert_warns(text: &str) {
+    let words = ["serves no client", "user add root", "user passwd root", "without the setting"];
+    assert!(words.iter().all(|it| text.contains(it)), "{text}");
+}
+
 /// Runs a command at one member. Returns its errors if it fails.
 fn at(member: &Member, words: &str) -> Result<(), String> {
     let output = raft_kv(words).endpoints(&[member.endpoint()]).run();
@@ -93,7 +99,7 @@ fn restored_data_gets_the_password_unless_it_is_fenced() {
 
         let fenced = restored("--fenced");
         assert!(succeeds(&fenced, "auth status").contains("Status: false"));
-        succeeds(&fenced, "follow unfence --yes");
+        assert_warns(&succeeds(&fenced, "follow unfence --yes"));
         assert_refuses(&fenced.members[0]).await;
     });
 }
@@ -118,12 +124,15 @@ fn member_of_an_open_cluster_serves_only_the_remedy_and_only_with_its_password()
         cluster.members[0].flags.extend(FLAGS.map(str::to_owned));
         cluster.members[0].start();
         let [member, other, _] = &cluster.members[..] else { unreachable!() };
-        member.says("`raft-kv auth enable`, or restart the member without the setting", 0).await;
+        member.says("To stay open, restart the member without the setting", 0).await;
         assert_refuses(member).await;
         // The others stay open, and a rolling restart stops here.
         succeeds(&cluster, "put key value");
         let why = at(other, &format!("member can-stop {}", other.name)).unwrap_err();
         assert!(why.contains("m1: it serves no client"), "{why}");
+        let can_stop = format!("--dial-timeout=500ms member can-stop {}", other.name);
+        let check = || run(&cluster, &can_stop).unwrap_err();
+        until("the check of endpoints shows the refusal", async || check().contains(REFUSAL)).await;
 
         let is_refused = |words: &str, why| {
             let error = at(member, &format!("--command-timeout=1s {words}")).unwrap_err();
@@ -157,11 +166,30 @@ fn standby_of_an_open_cluster_serves_only_until_it_accepts_writes() {
 
         let member = &standby.members[0];
         let watch = Watch::open(&connect(member)).await.unwrap();
-        succeeds(&standby, "follow detach --yes");
-        assert!(watch.end().await.message().contains(REFUSAL));
+        assert_warns(&succeeds(&standby, "follow detach --dry-run"));
+        assert_warns(&succeeds(&standby, "follow detach --yes"));
+        let ended = watch.end().await;
+        assert!(ended.message().contains(REFUSAL));
+        assert_warns(ended.message());
         assert_refuses(member).await;
         for words in ["user add root:secret", "auth enable", "--user=root:secret put key value"] {
             at(member, words).unwrap();
         }
+    });
+}
+
+#[test]
+fn promotion_without_an_open_source_warns_that_the_member_serves_no_client() {
+    block_on(async {
+        let mut source = with_key(1).await;
+        let follow = format!("--follow=http://{}", source.members[0].endpoint());
+        let mut standby = Cluster::new(Kind::RaftKv, 1, &[FLAGS[0], FLAGS[1], &follow]);
+        standby.members[0].start();
+        succeeds(&standby, "get key");
+        source.members[0].kill();
+        for flag in ["--dry-run", "--yes"] {
+            assert_warns(&succeeds(&standby, &format!("follow promote --source-lost {flag}")));
+        }
+        assert_refuses(&standby.members[0]).await;
     });
 }
