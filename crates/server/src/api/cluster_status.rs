@@ -23,6 +23,9 @@ use std::sync::Arc;
 use tasks::join_few;
 use tonic::Status;
 
+/// Stands for the subject of a client's certificate in the part that a stranger gets.
+const HIDDEN_SUBJECT: &str = "(run status at this member to see its name)";
+
 /// The RPCs of `raftkv.status.v1.ClusterStatus`.
 pub(super) const RPCS: &[Rpc] = &[
     Rpc::unary(
@@ -80,7 +83,11 @@ impl Shared {
             ));
         }
         let mut part = self.own_part(Holder::default(), None).await?;
+        let mut expiring = std::mem::take(&mut part.expiring_clients);
         redact(&mut part);
+        // The caller may be a member, whose status must not pass for lack of these.
+        expiring.iter_mut().for_each(|it| it.subject = HIDDEN_SUBJECT.to_owned());
+        part.expiring_clients = expiring;
         Ok(part)
     }
 

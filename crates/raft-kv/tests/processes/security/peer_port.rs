@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use proto::members::{HealthRequest, JoinRequest};
 use proto::status::{ActivityRequest, MemberPart, PartRequest};
-use raft_kv_client::{Options, Tls};
+use raft_kv_client::{Client, Options, Tls};
 use rcgen::CertificateParams;
 use tonic::Code;
 
@@ -104,6 +104,17 @@ async fn plain_peer_port_changes_nothing_for_a_caller_without_the_clients_certif
     .await;
     until("the status has both parts", async || {
         root.cluster_status(false).await.unwrap().members.iter().all(|it| it.overview.is_some())
+    })
+    .await;
+
+    let mut ending = fields("ending", 8);
+    ending.not_after = time::OffsetDateTime::now_utc() + time::Duration::DAY;
+    let connected = ca.sign(&ending).client(&cluster.members[0], "ending");
+    connected.put("key", "").await.unwrap();
+    let other = Client::new(&[cluster.members[1].endpoint()]).unwrap();
+    until("the other member reports the certificate without its name", async || {
+        let problems = other.cluster_status(false).await.unwrap().problems;
+        problems.iter().any(|it| it.kind == "client_certificate" && !it.cause.contains("ending"))
     })
     .await;
 }
