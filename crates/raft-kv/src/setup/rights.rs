@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use raft_kv_client::{Client, Error, Permission, PermissionType, prefix_range};
 
+use super::programs::Program;
+
 /// The users and roles that decide about one application's rights.
 #[derive(Default)]
 pub struct Rights {
@@ -84,8 +86,8 @@ impl Rights {
     /// Decides whether a user may get these rights. Returns whether it has others too.
     ///
     /// `is_forced` accepts either those or newly shared keys, so that an operator who adds a further
-    /// prefix does not share it unawares. It always accepts a prefix beside a user with the role
-    /// `root`, which may be an administrator.
+    /// prefix does not share it unawares. A user with the role `root` may be an administrator, so it
+    /// counts as holding only the keys of an API server.
     pub fn check(&self, name: &str, grant: &Grant, is_forced: bool) -> Result<bool, String> {
         let (role, mut roles) = (grant.role(name), self.roles.iter().flatten());
         let own = self
@@ -97,7 +99,9 @@ impl Rights {
         let has_others =
             roles.clone().any(|it| Some(it.as_str()) != role) || !own.iter().all(is_wanted);
         let is_granted = own.iter().any(is_wanted) || roles.any(|it| it == "root");
-        let reaches_others = *grant == Grant::Root || self.shared_role(name, grant).is_some();
+        let reaches_others = *grant == Grant::Root
+            || self.shared_role(name, grant).is_some()
+            || self.reaches_api_server(grant);
         match self.sharing(name, grant).filter(|_| !(is_granted && self.has_certificate)) {
             Some(why) if has_others && !is_granted && reaches_others => Err(format!(
                 "{why}. {name} has other rights already, so to share keys on purpose, use `raft-kv \
@@ -111,6 +115,12 @@ impl Rights {
             )),
             None => Ok(false),
         }
+    }
+
+    fn reaches_api_server(&self, grant: &Grant) -> bool {
+        let grants = (grant, Grant::of_prefix(Program::Kubernetes.prefix()));
+        self.root_application.is_some()
+            && matches!(grants, (Grant::Prefix(wanted), Grant::Prefix(its)) if overlaps(wanted, &its))
     }
 
     /// Returns another's role whose keys a grant would reach.
@@ -129,6 +139,11 @@ impl Rights {
     fn sharing(&self, name: &str, grant: &Grant) -> Option<String> {
         Some(match (grant, self.shared_role(name, grant), &self.root_application) {
             (Grant::Nothing, ..) | (_, None, None) => return None,
+            (_, None, Some(user)) if self.reaches_api_server(grant) => {
+                format!(
+                    "the prefix overlaps the keys of an API server, which {user} may be; choose another --prefix"
+                )
+            }
             (_, None, Some(user)) => format!(
                 "the user {user} has the role root, so it could use the keys of {name} too. That is \
                  expected of an administrator. Beside an API server, give {name} a cluster of its own"
@@ -244,6 +259,9 @@ mod tests {
                 rights(Some("shop"), "shop=/shop/ cart=/cart/").check("shop", &grant, true);
             assert!(decided.is_err_and(|it| it.contains("role cart")), "{grant:?}");
         }
+        let beside_root = rights(Some("shop"), "shop=/shop/ api");
+        let is_accepted = |it| beside_root.check("shop", &Grant::of_prefix(it), true).is_ok();
+        assert_eq!(["/cart/", "/registry/secrets/", "/"].map(is_accepted), [true, false, false]);
     }
 
     #[test]
