@@ -41,6 +41,14 @@ async fn value(cluster: &mut Cluster) -> String {
     value.trim().to_owned()
 }
 
+/// Waits for the first scrub too, which would take a half-removed log for a failure of the disk.
+async fn start_and_scrub(cluster: &mut Cluster) {
+    let logged = cluster.members[0].log().len();
+    cluster.members[0].start();
+    cluster.wait_until_serving().await;
+    cluster.members[0].says("disk scrub found no corruption", logged).await;
+}
+
 #[test]
 fn runbooks_wipe_and_restore_through_the_member_folder() {
     block_on(async {
@@ -67,8 +75,7 @@ fn running_member_leaves_a_directory_alone_that_replaces_its_own() {
             "rm -r data/member/*; cp -r new/member/* data/member",
         ] {
             let mut cluster = backed_up().await;
-            cluster.members[0].start();
-            cluster.wait_until_serving().await;
+            start_and_scrub(&mut cluster).await;
             shell(&cluster.members[0], &format!("restore new; {script}"));
             cluster.members[0].terminate();
             assert_eq!(value(&mut cluster).await, "saved", "{script}");
@@ -83,8 +90,7 @@ fn stop_rewrites_removed_files_unless_the_whole_folder_was_emptied() {
             [("META.*", "later"), ("LOCK META.[0-2] *.wal", "later"), ("*", "")]
         {
             let mut cluster = backed_up().await;
-            cluster.members[0].start();
-            cluster.wait_until_serving().await;
+            start_and_scrub(&mut cluster).await;
             shell(&cluster.members[0], &format!("cd data/member; rm -r {files}"));
             assert!(cluster.members[0].terminate().success(), "{files}");
             assert_eq!(value(&mut cluster).await, expected, "{files}");
@@ -97,8 +103,7 @@ fn wiped_member_acknowledges_no_write_and_can_still_be_saved() {
     block_on(async {
         for wipe in ["rm -r data/member/*", "rm -r data"] {
             let mut cluster = backed_up().await;
-            cluster.members[0].start();
-            cluster.wait_until_serving().await;
+            start_and_scrub(&mut cluster).await;
             shell(&cluster.members[0], wipe);
             let is_unhealthy = async || run(&cluster, "status").is_err();
             until("status fails", is_unhealthy).await;
