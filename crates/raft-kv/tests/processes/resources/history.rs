@@ -43,7 +43,8 @@ fn leader_fits_the_history_into_the_smallest_quota_and_reports_that() {
         cluster.members[0].says("--auto-compaction-retention does not fit", 0).await;
         assert!(is_compacted(&connection, 10).await && !is_compacted(&connection, 25).await);
         let size = status(&cluster.members[0].endpoint()).await.unwrap().db_size;
-        assert!((1_100_000..1_300_000).contains(&size), "{size}");
+        // If the puts were slow, only a tenth is old enough at first, which leaves less than seven.
+        assert!((1_100_000..1_400_000).contains(&size), "{size}");
         let printed = String::from_utf8(client(&cluster, "status").await.stdout).unwrap();
         assert!(printed.contains(" fit, or "), "{printed}");
     });
