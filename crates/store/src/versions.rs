@@ -2,9 +2,12 @@
 
 use std::ops::ControlFlow;
 
+use values::Stub;
+
 use crate::command::{KeyValue, Refusal, Revision};
+use crate::export::Version;
 use crate::outcome::Change;
-use crate::record::Address;
+use crate::record::{Address, Record};
 use crate::view::{View, change};
 
 impl View {
@@ -23,6 +26,39 @@ impl View {
         &self,
         revision: i64,
     ) -> Result<impl Iterator<Item = (u64, Change)> + '_, Refusal> {
+        let of_record = |it: Record<'_>| (self.history.sub_revision(it.at), change(&it));
+        let of_bump = |bump| KeyValue { mod_revision: Revision(bump), ..KeyValue::default() };
+        self.map_versions(revision, of_record, move |bump| (0, Change::Put(of_bump(bump))))
+    }
+
+    /// Returns the same versions without touching the cache of values. A long value is empty, and its
+    /// length and checksum stand beside the version.
+    ///
+    /// # Errors
+    /// Those of [`View::versions`].
+    pub fn unread_versions(
+        &self,
+        revision: i64,
+    ) -> Result<impl Iterator<Item = (Version<'_>, Option<Stub>)>, Refusal> {
+        let of_record = |record| {
+            let Record { at, key, mod_revision, create_revision, version, lease, .. } = record;
+            let value = record.inline_value().unwrap_or_default().into();
+            let sub_revision = self.history.sub_revision(at);
+            let version =
+                Version { key, value, mod_revision, sub_revision, create_revision, version, lease };
+            (version, record.stub())
+        };
+        self.map_versions(revision, of_record, |mod_revision| {
+            (Version { mod_revision, ..Version::default() }, None)
+        })
+    }
+
+    fn map_versions<'a, T>(
+        &'a self,
+        revision: i64,
+        of_record: impl Fn(Record<'a>) -> T,
+        of_bump: impl Fn(i64) -> T,
+    ) -> Result<impl Iterator<Item = T>, Refusal> {
         if revision > self.revision {
             return Err(Refusal::FutureRevision);
         }
@@ -31,7 +67,7 @@ impl View {
         }
         let revision = if revision == 0 { self.revision } else { revision };
         let changes = self.history.find(self.compacted.saturating_add(1));
-        let compacted = if revision < 0 {
+        let compacted = if revision < 0 || self.compacted <= 0 {
             Vec::new()
         } else {
             // For etcd, the record of a bump is a key that always exists.
@@ -43,15 +79,11 @@ impl View {
         };
         let compacted = compacted.into_iter().filter_map(|at| self.history.get(at));
         let later = self.records(changes).take_while(move |record| record.mod_revision <= revision);
-        let mut versions = compacted
-            .chain(later)
-            .map(|record| (self.history.sub_revision(record.at), change(&record)))
-            .peekable();
+        let mut records = compacted.chain(later).peekable();
         let mut bump = Some(self.bump_revision).filter(|bump| (1..=revision).contains(bump));
         Ok(std::iter::from_fn(move || {
-            let next = versions.peek().map_or(i64::MAX, |(_, change)| change.revision().0);
-            let Some(bump) = bump.take_if(|bump| *bump < next) else { return versions.next() };
-            Some((0, Change::Put(KeyValue { mod_revision: Revision(bump), ..KeyValue::default() })))
+            let is_next = |bump: &mut i64| records.peek().is_none_or(|it| *bump < it.mod_revision);
+            bump.take_if(is_next).map(&of_bump).or_else(|| records.next().map(&of_record))
         }))
     }
 

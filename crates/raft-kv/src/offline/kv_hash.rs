@@ -8,7 +8,5 @@ use store::{Refusal, View};
 /// # Errors
 /// The revision is compacted, or in the future.
 pub fn kv_hash(view: &View, revision: i64) -> Result<u32, Refusal> {
-    let mut hash = KvHash::default();
-    view.versions(revision)?.for_each(|(sub_revision, change)| hash.add(sub_revision, &change));
-    Ok(hash.value())
+    Ok(KvHash::of_view(view, revision, &|| true)?.expect("the hash is always wanted"))
 }

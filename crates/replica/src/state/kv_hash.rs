@@ -2,13 +2,20 @@
 
 use bytes::BufMut;
 use crc32c::{crc32c, crc32c_append};
-use prost::Message;
-use prost::encoding::{WireType, encode_key, encode_varint};
-use proto::mvccpb::KeyValue;
-use store::{Change, Value, View};
+use prost::encoding::{WireType, encode_key, encode_varint, int64};
+use std::sync::LazyLock;
+use store::{Change, IsWanted, Refusal, Stub, Value, Version, View};
 
-/// The number of the field `value` in `KeyValue`.
+/// The numbers of the fields of `KeyValue`.
+const KEY: u32 = 1;
+const CREATE_REVISION: u32 = 2;
+const MOD_REVISION: u32 = 3;
+const VERSION: u32 = 4;
 const VALUE: u32 = 5;
+const LEASE: u32 = 6;
+const PENDING_BYTES_MAX: usize = 4 << 10;
+/// The versions that are hashed between two checks whether the hash is still wanted.
+const VERSIONS_PER_CHECK: usize = 64;
 /// The polynomial 1. As in CRC-32C, the highest bit stands for the lowest power.
 const ONE: u32 = 1 << 31;
 
@@ -28,14 +35,14 @@ pub struct Compaction {
 #[derive(Clone, Debug)]
 pub struct KvHash {
     hash: u32,
-    /// The bytes before a value; kept for their memory.
-    head: Vec<u8>,
+    /// The bytes that follow those of `hash`. One call for many records is faster.
+    pending: Vec<u8>,
 }
 
 impl Default for KvHash {
     fn default() -> KvHash {
         // The name of the records' bucket.
-        KvHash { hash: crc32c(b"key"), head: Vec::new() }
+        KvHash { hash: crc32c(b"key"), pending: Vec::new() }
     }
 }
 
@@ -48,55 +55,95 @@ impl KvHash {
         })
     }
 
+    /// Returns the hash of a view at a revision (0: the current one), or `None` once `is_wanted` is
+    /// false.
+    ///
+    /// # Errors
+    /// The revision is compacted, or in the future.
+    pub fn of_view(
+        view: &View,
+        revision: i64,
+        is_wanted: IsWanted<'_>,
+    ) -> Result<Option<u32>, Refusal> {
+        let mut hash = KvHash::default();
+        for (count, (version, stub)) in view.unread_versions(revision)?.enumerate() {
+            if count.is_multiple_of(VERSIONS_PER_CHECK) && !is_wanted() {
+                return Ok(None);
+            }
+            hash.add_version(&version, stub);
+        }
+        Ok(Some(hash.value()))
+    }
+
     /// Adds the next version. `sub_revision` is the number of changes before it at its revision.
     pub fn add(&mut self, sub_revision: u64, change: &Change) {
-        let head = &mut self.head;
-        head.clear();
-        head.put_i64(change.revision().0);
-        head.put_u8(b'_');
-        head.put_u64(sub_revision);
-        // Fields stand in the order of their numbers. The value is not copied.
-        let (value, lease) = match change {
-            // The record of a bump is empty.
-            Change::Put(kv) if kv.key.is_empty() => (&kv.value, 0),
+        let mod_revision = change.revision().0;
+        let mut version = Version { mod_revision, sub_revision, ..Version::default() };
+        let mut stub = None;
+        match change {
             Change::Put(kv) => {
-                encode(
-                    head,
-                    &KeyValue {
-                        key: kv.key.clone(),
-                        create_revision: kv.create_revision.0,
-                        mod_revision: kv.mod_revision.0,
-                        version: kv.version,
-                        ..KeyValue::default()
-                    },
-                );
-                (&kv.value, kv.lease.0)
+                (version.key, version.version) = (&kv.key, kv.version);
+                (version.create_revision, version.lease) = (kv.create_revision.0, kv.lease.0);
+                match &kv.value {
+                    Value::Read(bytes) => version.value = bytes[..].into(),
+                    Value::Unread(value) => stub = Some(value.stub),
+                }
             }
-            Change::Delete { key, .. } => {
-                head.put_u8(b't');
-                encode(head, &KeyValue { key: key.clone(), ..KeyValue::default() });
-                (&Value::default(), 0)
+            Change::Delete { key, .. } => version.key = key,
+        }
+        self.add_version(&version, stub);
+    }
+
+    /// Adds a version, whose value is that of the stub if there is one.
+    fn add_version(&mut self, version: &Version<'_>, stub: Option<Stub>) {
+        let Version { key, ref value, mod_revision, create_revision, lease, .. } = *version;
+        let record = &mut self.pending;
+        record.put_i64(mod_revision);
+        record.put_u8(b'_');
+        record.put_u64(version.sub_revision);
+        // The record of a bump has no key, and is empty.
+        if !key.is_empty() {
+            if version.version == 0 {
+                record.put_u8(b't');
             }
-        };
-        if !value.is_empty() {
-            encode_key(VALUE, WireType::LengthDelimited, head);
-            encode_varint(value.len() as u64, head);
+            put_len(record, KEY, key.len());
+            record.put_slice(key);
         }
-        self.hash = crc32c_append(self.hash, head);
-        self.hash = match value {
-            Value::Read(bytes) => crc32c_append(self.hash, bytes),
-            Value::Unread(value) => multiply(self.hash, shift(value.stub.len)) ^ value.stub.crc,
-        };
-        if lease != 0 {
-            head.clear();
-            encode(head, &KeyValue { lease, ..KeyValue::default() });
-            self.hash = crc32c_append(self.hash, head);
+        if version.version != 0 {
+            put_number(record, CREATE_REVISION, create_revision);
+            put_number(record, MOD_REVISION, mod_revision);
+            put_number(record, VERSION, version.version);
+            put_len(record, VALUE, stub.map_or(value.len(), |it| it.len as usize));
+            record.put_slice(value);
         }
+        if stub.is_some() || record.len() > PENDING_BYTES_MAX {
+            self.hash = self.value();
+            self.pending.clear();
+        }
+        if let Some(Stub { len, crc }) = stub {
+            self.hash = multiply(self.hash, shift(len)) ^ crc;
+        }
+        put_number(&mut self.pending, LEASE, lease);
     }
 
     /// Returns the hash of everything that was added.
     pub fn value(&self) -> u32 {
-        self.hash
+        crc32c_append(self.hash, &self.pending)
+    }
+}
+
+/// Appends a field of a message, unless it has its default.
+fn put_number(message: &mut Vec<u8>, field: u32, number: i64) {
+    if number != 0 {
+        int64::encode(field, &number, message);
+    }
+}
+
+/// Appends the beginning of a field with so many bytes, unless it has none.
+fn put_len(message: &mut Vec<u8>, field: u32, len: usize) {
+    if len != 0 {
+        encode_key(field, WireType::LengthDelimited, message);
+        encode_varint(len as u64, message);
     }
 }
 
@@ -104,43 +151,42 @@ impl KvHash {
 /// `crc32c` builds its matrices at each call, which takes longer than reading the value.
 fn shift(len: u32) -> u32 {
     /// The factor for each value of each byte of the length.
-    static FACTORS: [[u32; 256]; 4] = {
-        let (mut factors, mut step, mut at) = ([[ONE; 256]; 4], ONE >> 8, 0);
-        while at < 4 * 256 {
-            let (place, byte) = (at / 256, at % 256);
-            let next = multiply(factors[place][byte], step);
-            if byte < 255 {
-                factors[place][byte + 1] = next;
-            } else {
-                step = next;
-            }
-            at += 1;
-        }
-        factors
-    };
+    static FACTORS: LazyLock<[[u32; 256]; 4]> = LazyLock::new(|| {
+        let mut step = ONE >> 8;
+        std::array::from_fn(|_| {
+            let mut next = ONE;
+            let factors = std::array::from_fn(|_| {
+                let following = multiply(next, step);
+                std::mem::replace(&mut next, following)
+            });
+            step = next;
+            factors
+        })
+    });
     let bytes = FACTORS.iter().zip(len.to_le_bytes()).filter(|(_, byte)| *byte > 0);
     bytes.map(|(factors, byte)| factors[usize::from(byte)]).reduce(multiply).unwrap_or(ONE)
 }
 
 /// Multiplies two polynomials modulo that of CRC-32C.
-const fn multiply(mut a: u32, mut b: u32) -> u32 {
-    const POLYNOMIAL: u32 = 0x82f6_3b78;
-    let mut product = 0;
-    while a != 0 {
-        product ^= b * (a >> 31);
-        (a, b) = (a << 1, (b >> 1) ^ (POLYNOMIAL * (b & 1)));
-    }
-    product
-}
-
-fn encode(into: &mut Vec<u8>, message: &KeyValue) {
-    message.encode(into).expect("a vector grows");
+fn multiply(a: u32, b: u32) -> u32 {
+    // In an integer product of every fourth bit, no carry reaches the next such bit.
+    const FOURTH: u64 = 0x1111_1111_1111_1111;
+    let part = |number: u32, shift: u32| u64::from(number) & FOURTH << shift;
+    let column = |shift: u32| {
+        let products = (0..4).map(|of_a| part(a, of_a) * part(b, (shift + 4 - of_a) % 4));
+        products.fold(0, |sum, it| sum ^ it) & FOURTH << shift
+    };
+    let product = (column(0) | column(1) | column(2) | column(3)) << 1;
+    // The low bits are the high powers, and their remainder is their plain CRC.
+    !crc32c_append(!0, &(product as u32).to_le_bytes()) ^ (product >> 32) as u32
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use bytes::Bytes;
+    use prost::Message as _;
+    use proto::mvccpb::KeyValue;
     use store::{LeaseId, Revision};
 
     #[test]
@@ -156,7 +202,7 @@ mod tests {
     fn records_are_hashed_as_if_they_were_whole_messages() {
         let mut written = b"key".to_vec();
         let mut hash = KvHash::default();
-        for (n, value, lease) in [(0, "", 0), (1, "v", 7), (300, "value", 0), (2, "", -1)] {
+        for (n, value, lease) in [(3, "", 0), (1, "v", 7), (300, "value", 0), (2, "", -1)] {
             let (key, value) = (Bytes::from(format!("key {n}")), Bytes::from(value));
             let (create_revision, mod_revision, version) = (2, 1 << 40, n);
             let kv = KeyValue { key, create_revision, mod_revision, version, value, lease };

@@ -437,8 +437,6 @@ pub const STREAM_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 pub const RETENTION_CHECKS: u64 = 128;
 /// Number of compactions whose hashes a member remembers, as in etcd.
 pub const COMPACTION_HASHES_MAX: usize = 10;
-/// Number of versions that the hash of a compaction reads between two checks of its cost.
-pub const COMPACTION_HASH_CHECK_VERSIONS: usize = 64;
 /// Interval at which the member's health is read for the log, and for clients that watch it.
 pub const HEALTH_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The leader logs a change of the cluster's health once it has lasted this many of those intervals.

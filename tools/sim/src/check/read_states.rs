@@ -93,13 +93,12 @@ impl Oracle {
             return;
         }
         let is_there = "the current revision can be read";
-        let own: Vec<_> = view.versions(0).expect(is_there).collect();
-        let own = KvHash::of(own.iter().map(|(sub_revision, change)| (*sub_revision, change)));
+        let own = KvHash::of_view(view, 0, &|| true).ok().flatten().expect(is_there);
         let model = KvHash::of(self.model.versions(0).expect(is_there).into_iter());
         assert!(
-            own.value() == model.value(),
+            own == model.value(),
             "n{id} hashes its keys to {:08x} at {}, compacted at {}; the model to {:08x}",
-            own.value(),
+            own,
             view.revision(),
             view.compacted(),
             model.value()

@@ -4,7 +4,7 @@
 //! a member hashes the store as it was before, and responds to `HashKV` at that revision with the
 //! result.
 
-use crate::base::limits::{COMPACTION_HASH_CHECK_VERSIONS, COMPACTION_HASHES_MAX};
+use crate::base::limits::COMPACTION_HASHES_MAX;
 use crate::base::os::priority;
 use crate::node::setup::Setup;
 use arc_swap::ArcSwap;
@@ -92,14 +92,7 @@ impl CompactionHashes {
 
 /// Hashes a view at a revision. Returns `None` once `is_wanted` turns false.
 fn hash_of(view: &View, revision: i64, is_wanted: impl Fn() -> bool) -> Option<CompactionHash> {
-    let mut hash = KvHash::default();
     // Finding the first version reads all keys.
-    let versions = is_wanted().then(|| view.versions(revision))?.ok()?;
-    for (count, (sub_revision, change)) in versions.enumerate() {
-        if count.is_multiple_of(COMPACTION_HASH_CHECK_VERSIONS) && !is_wanted() {
-            return None;
-        }
-        hash.add(sub_revision, &change);
-    }
-    Some(CompactionHash { hash: hash.value(), compacted_before: view.compacted() })
+    let hash = is_wanted().then(|| KvHash::of_view(view, revision, &is_wanted))?.ok()??;
+    Some(CompactionHash { hash, compacted_before: view.compacted() })
 }

@@ -5,7 +5,6 @@ mod downgrade;
 pub mod snapshot;
 
 use crate::api::execution::audit_subjects;
-use crate::api::execution::reads::check_wanted;
 use crate::api::routing::rpc_table::{Rpc, Rule, Scope};
 use crate::base::fair_queue::Holder;
 use crate::base::version::{API_VERSION, CLUSTER_VERSION};
@@ -167,16 +166,10 @@ fn hash_of(
     revision: i64,
     is_wanted: &dyn Fn() -> bool,
 ) -> Result<pb::HashKvResponse, Status> {
-    let mut hash = KvHash::default();
-    for (sub_revision, change) in
-        view.versions(revision).map_err(|refusal| status::refused(&refusal))?
-    {
-        check_wanted(is_wanted)?;
-        hash.add(sub_revision, &change);
-    }
+    let hash = KvHash::of_view(view, revision, is_wanted).map_err(|it| status::refused(&it))?;
     Ok(pb::HashKvResponse {
         header: Some(header),
-        hash: hash.value(),
+        hash: hash.ok_or_else(status::deadline)?,
         compact_revision: view.compacted(),
         hash_revision: if revision == 0 { view.revision().0 } else { revision },
     })
