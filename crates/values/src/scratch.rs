@@ -20,6 +20,11 @@ pub trait Scratch: Send + Sync {
     /// The disk's.
     fn store(&self, bytes: &[u8]) -> io::Result<Arc<dyn ValueFile>>;
 
+    /// Returns whether so many further bytes may be stored uncompressed.
+    fn has_ample_space(&self, _bytes: u64) -> bool {
+        false
+    }
+
     /// Returns the threads that may compress the store's values. A member has none to spare.
     fn threads(&self) -> Option<Threads> {
         None
@@ -28,7 +33,7 @@ pub trait Scratch: Send + Sync {
 
 impl Cache {
     /// Moves unwritten values to the scratch space, if there is one, while they exceed the capacity.
-    /// They are compressed, because the disk may be sized for compressed data files.
+    /// Unless space is ample, they are compressed, because the disk may be sized for compressed data files.
     ///
     /// # Errors
     /// The disk's.
@@ -51,7 +56,11 @@ impl Cache {
             if blocks.is_empty() {
                 break;
             }
-            let file = self.store_compressed(&**scratch, &values)?;
+            let file = if scratch.has_ample_space(bytes) {
+                scratch.store(&values.concat())?
+            } else {
+                self.store_compressed(&**scratch, &values)?
+            };
             for (block, layout, offset) in blocks {
                 let place = Place { file: Arc::clone(&file), offset, lost: 0 };
                 block.move_to(BlockValues::written(self, layout, place));

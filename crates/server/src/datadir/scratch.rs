@@ -14,6 +14,8 @@ use store::{Cache, Scratch, Threads, ValueFile};
 const MEMORY_BYTES: u64 = 32 << 20;
 /// Maximum number of threads that compress. Each has buffers of its own.
 const THREADS_MAX: usize = 8;
+/// Values are not compressed while the file takes at most the free space divided by this.
+const UNCOMPRESSED_PART: u64 = 16;
 
 struct ScratchFile {
     directory: PathBuf,
@@ -64,6 +66,13 @@ impl ScratchFile {
 impl Scratch for ScratchFile {
     fn threads(&self) -> Option<Threads> {
         Some(on_all_cores)
+    }
+
+    fn has_ample_space(&self, bytes: u64) -> bool {
+        let opened = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let len = opened.as_ref().map_or(0, |(_, len)| *len) + bytes;
+        let free = rustix::fs::statvfs(&self.directory).map_or(0, |it| it.f_bavail * it.f_frsize);
+        len <= free / UNCOMPRESSED_PART
     }
 
     fn store(&self, bytes: &[u8]) -> io::Result<Arc<dyn ValueFile>> {
