@@ -142,6 +142,12 @@ fn syntax_fault(text: &str, error: &serde_json::Error) -> String {
     format!("line {}, column {}: invalid JSON: {cause}", error.line(), error.column().max(1))
 }
 
+fn expected_object(fields: &[&str]) -> String {
+    format!("expected an object with the fields {}", fields.join(", "))
+}
+
+type Fields<'a> = BTreeMap<String, &'a RawValue>;
+
 /// The text of a file. Every `RawValue` is a slice of it, which gives the value's position.
 struct Source<'a>(&'a str);
 
@@ -160,7 +166,7 @@ impl<'a> Source<'a> {
         };
         if pairs.iter().any(is_response) {
             // The response for an empty range has only a header.
-            let fields = self.object(root, FILE_FIELDS)?;
+            let fields = self.fields(pairs, FILE_FIELDS)?;
             fields.get("kvs").map_or(Ok(()), |kvs| self.list(kvs, entries))?;
             return Ok(fields.get("more").is_some_and(|it| it.get() == "true"));
         }
@@ -256,6 +262,11 @@ impl<'a> Source<'a> {
 
     /// Decodes a field. `base64` breaks long lines.
     fn base64(&self, name: &str, raw: &RawValue) -> Result<Bytes, String> {
+        let quoted = raw.get().strip_prefix('"').and_then(|it| it.strip_suffix('"'));
+        // Only a text with escapes needs to be parsed and copied first.
+        if let Some(Ok(bytes)) = quoted.map(|it| BASE64_STANDARD.decode(it)) {
+            return Ok(bytes.into());
+        }
         let text = serde_json::from_str::<String>(raw.get()).ok();
         let bytes =
             text.and_then(|text| BASE64_STANDARD.decode(text.replace(['\r', '\n'], "")).ok());
@@ -264,19 +275,24 @@ impl<'a> Source<'a> {
         bytes.map(Bytes::from).ok_or_else(fault)
     }
 
+    /// Parses an object, and returns its [`Source::fields`].
+    fn object(&self, raw: &'a RawValue, known: &[&str]) -> Result<Fields<'a>, String> {
+        let pairs = serde_json::Deserializer::from_str(raw.get()).deserialize_map(Pairs);
+        self.fields(pairs.map_err(|_| self.fault(raw, &expected_object(known)))?, known)
+    }
+
     /// Returns the fields that are not null. An unknown field is a fault, because a misspelt
     /// `value` would otherwise import an empty value.
-    fn object(
+    fn fields(
         &self,
-        raw: &'a RawValue,
+        pairs: Vec<(String, &'a RawValue)>,
         known: &[&str],
-    ) -> Result<BTreeMap<String, &'a RawValue>, String> {
-        let expected = || format!("expected an object with the fields {}", known.join(", "));
-        let pairs = serde_json::Deserializer::from_str(raw.get()).deserialize_map(Pairs);
+    ) -> Result<Fields<'a>, String> {
         let mut fields = BTreeMap::new();
-        for (name, value) in pairs.map_err(|_| self.fault(raw, &expected()))? {
+        for (name, value) in pairs {
             if !known.contains(&name.as_str()) && !CAMEL_FIELDS.contains(&name.as_str()) {
-                return Err(self.fault(value, &format!("unknown field {name:?}; {}", expected())));
+                let expected = expected_object(known);
+                return Err(self.fault(value, &format!("unknown field {name:?}; {expected}")));
             }
             if fields.contains_key(&name) {
                 return Err(self.fault(value, &format!("{name:?} appears twice in one object")));
