@@ -79,15 +79,15 @@ impl CommandValues {
             let failed = self.failed.get(&(record.at, given.clone()));
             return Ok(failed.is_none_or(|failed| !failed.contains(&result)));
         }
-        let holds = match (record.value(), result) {
-            (_, CompareResult::Unknown(_)) => true,
+        let holds = match result {
+            CompareResult::Unknown(_) => true,
             // Another length or checksum proves that values differ. Equal ones prove nothing.
-            (Value::Unread(value), CompareResult::Equal | CompareResult::NotEqual)
-                if !value.stub.matches(given) =>
+            CompareResult::Equal | CompareResult::NotEqual
+                if record.stub().is_some_and(|stub| !stub.matches(given)) =>
             {
                 result == CompareResult::NotEqual
             }
-            (value, _) => satisfies(self.order(record, value, (result, given))?, result),
+            _ => satisfies(self.order(record, record.value(), (result, given))?, result),
         };
         if !holds && self.stage == Stage::Committed {
             self.failed.entry((record.at, given.clone())).or_default().push(result);

@@ -62,7 +62,10 @@ pub(super) fn head(key: &[u8], shared: usize) -> u64 {
 /// heads are compared.
 pub(crate) fn sort<T>(keys: &mut [(Bytes, T)]) {
     let shared = keys.iter().map(|(key, _)| common(&keys[0].0, key)).min().unwrap_or(0);
-    keys.sort_by_cached_key(|(key, _)| (head(key, shared), key.clone()));
+    keys.sort_by_cached_key(|(key, _)| head(key, shared));
+    for alike in keys.chunk_by_mut(|(one, _), (next, _)| head(one, shared) == head(next, shared)) {
+        alike.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+    }
 }
 
 /// Returns how many bytes two keys share at their beginning.
