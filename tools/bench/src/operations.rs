@@ -35,6 +35,8 @@ const GROWTH: u64 = 10;
 const QUIET_CORES_MAX: f64 = 0.08;
 const QUIET_TIME: Duration = Duration::from_millis(120);
 const QUIET_LIMIT: Duration = Duration::from_secs(120);
+/// A row that adds fewer bytes to the store ends without a checkpoint.
+const CHECKPOINT_BYTES_MIN: u64 = 2 << 20;
 /// An unoptimised client would hide the members' CPU time.
 const COUNTS_CLIENT: bool = !cfg!(debug_assertions);
 
@@ -118,8 +120,12 @@ fn measure_store(
         Layout { members: store.members, flags: &|_: &Path| flags.clone(), ..Layout::USUAL };
     let site = Site::start(testbed, &settings.scenarios, system, &layout)?;
     let fill = Row { steps: store.steps.clone(), ..Row::default() };
-    block_on(async { Session::open(&site, &fill, &mut variables).await?.run(true, 0..1).await })?;
+    block_on(async { prepare(&mut Session::open(&site, &fill, &mut variables).await?).await })?;
     until_quiet(&site)?;
+    let before = site.sample()?;
+    interrupt::sleep(lengths.window * 4)?;
+    let idle = site.sample()?.since(&before);
+    let idle_micros_per_second = idle.cpu_micros / idle.seconds;
     let mut next = 1;
     let measure = |row| {
         interrupt::failure_as_text(block_on(measure(
@@ -127,7 +133,7 @@ fn measure_store(
             row,
             &mut variables,
             &mut next,
-            lengths,
+            (lengths, idle_micros_per_second),
         )))
     };
     store.rows.iter().map(measure).collect()
@@ -139,13 +145,14 @@ async fn measure(
     row: &Row,
     variables: &mut Variables,
     next: &mut u64,
-    lengths: Lengths,
+    (lengths, idle_micros_per_second): (Lengths, f64),
 ) -> Result<f64> {
     let mut session = Session::open(site, row, variables).await?;
     if row.steps.iter().any(|step| step.is_before) {
-        session.run(true, 0..1).await?;
+        prepare(&mut session).await?;
         until_quiet(site)?;
     }
+    let store_bytes = session.store_bytes().await;
     let (first, first_bytes) = (*next, session.variables.value_bytes);
     let (members, callers, start) = (site.sample()?, callers_micros(row)?, Instant::now());
     loop {
@@ -153,14 +160,30 @@ async fn measure(
         session.run(false, *next - row.at_once..*next).await?;
         let bytes = (session.variables.value_bytes - first_bytes) * lengths.divisor.pow(2);
         match row.length {
-            Length::Window if start.elapsed() < lengths.window => {}
+            Length::Window if start.elapsed() < lengths.window * if bytes > 0 { 4 } else { 1 } => {}
             Length::Bytes(wanted) if bytes < wanted => {}
             _ => break,
         }
     }
     let callers = callers_micros(row)? - callers;
+    checkpoint_if_grown(&mut session, store_bytes).await?;
     until_quiet(site)?;
-    Ok((site.sample()?.since(&members).cpu_micros + callers) / (*next - first) as f64)
+    let usage = site.sample()?.since(&members);
+    let micros = (usage.cpu_micros - idle_micros_per_second * usage.seconds).max(0.0) + callers;
+    Ok(micros / (*next - first) as f64)
+}
+
+/// Runs the steps that are not measured.
+async fn prepare(session: &mut Session<'_>) -> Result {
+    let store_bytes = session.store_bytes().await;
+    session.run(true, 0..1).await?;
+    checkpoint_if_grown(session, store_bytes).await
+}
+
+/// Each row pays for the checkpoint of its own writes. Otherwise one row would pay for all earlier ones.
+async fn checkpoint_if_grown(session: &mut Session<'_>, store_bytes_before: u64) -> Result {
+    let has_grown = session.store_bytes().await >= store_bytes_before + CHECKPOINT_BYTES_MIN;
+    if has_grown { session.checkpoint().await } else { Ok(()) }
 }
 
 /// Returns the CPU time of all commands so far, and of this process if the row uses the client.

@@ -35,6 +35,7 @@ use crate::error::{Context, Error, Result};
 use crate::http::Http;
 use crate::interrupt;
 use crate::site::Site;
+use crate::system::System;
 
 /// Timeout for a batch of requests, and for a command.
 const STEP_LIMIT: Duration = Duration::from_secs(120);
@@ -91,6 +92,23 @@ impl<'a> Session<'a> {
                 let response =
                     tokio::time::timeout(STEP_LIMIT, batch).await.context(step.verb)??;
                 check(step.checks, &response, self.variables).context(step.verb)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the size of the store, or 0 if the row may not read it.
+    pub async fn store_bytes(&mut self) -> u64 {
+        let status =
+            Method::named("Maintenance/Status").call(&mut self.connections[0], &empty()).await;
+        status.ok().and_then(|it| it["dbSize"].as_str()?.parse().ok()).unwrap_or(0)
+    }
+
+    /// Lets Raft-KV's members write a checkpoint now. etcd has committed its database already.
+    pub async fn checkpoint(&mut self) -> Result {
+        if self.site.cluster.system == System::RaftKv {
+            for connection in &mut self.connections {
+                Method::named("Maintenance/Defragment").call(connection, &empty()).await?;
             }
         }
         Ok(())
@@ -168,6 +186,10 @@ impl<'a> Session<'a> {
         }
         outcome(&stdout, &written)
     }
+}
+
+fn empty() -> [String; 1] {
+    ["{}".to_owned()]
 }
 
 fn client(site: &Site<'_>, options: Options) -> Result<Client> {
