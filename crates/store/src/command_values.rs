@@ -79,15 +79,19 @@ impl CommandValues {
             let failed = self.failed.get(&(record.at, given.clone()));
             return Ok(failed.is_none_or(|failed| !failed.contains(&result)));
         }
+        let is_equality = matches!(result, CompareResult::Equal | CompareResult::NotEqual);
         let holds = match result {
             CompareResult::Unknown(_) => true,
             // Another length or checksum proves that values differ. Equal ones prove nothing.
-            CompareResult::Equal | CompareResult::NotEqual
-                if record.stub().is_some_and(|stub| !stub.matches(given)) =>
-            {
+            _ if is_equality && record.value_len() != given.len() => {
                 result == CompareResult::NotEqual
             }
-            _ => satisfies(self.order(record, record.value(), (result, given))?, result),
+            _ => match record.value() {
+                Value::Unread(value) if is_equality && !value.stub.matches(given) => {
+                    result == CompareResult::NotEqual
+                }
+                value => satisfies(self.order(record, value, (result, given))?, result),
+            },
         };
         if !holds && self.stage == Stage::Committed {
             self.failed.entry((record.at, given.clone())).or_default().push(result);
