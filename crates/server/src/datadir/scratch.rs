@@ -49,6 +49,18 @@ fn on_all_cores(work: &(dyn Fn() + Sync)) {
     });
 }
 
+/// The free space of a tmpfs says nothing about the memory that the process may use.
+#[cfg(target_os = "linux")]
+fn is_on_disk(directory: &Path) -> bool {
+    const TMPFS: rustix::fs::FsWord = 0x0102_1994;
+    rustix::fs::statfs(directory).is_ok_and(|it| it.f_type != TMPFS)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn is_on_disk(_: &Path) -> bool {
+    false
+}
+
 impl ScratchFile {
     fn append(&self, bytes: &[u8]) -> io::Result<Extent> {
         let mut opened = self.file.lock().unwrap_or_else(PoisonError::into_inner);
@@ -72,7 +84,7 @@ impl Scratch for ScratchFile {
         let opened = self.file.lock().unwrap_or_else(PoisonError::into_inner);
         let len = opened.as_ref().map_or(0, |(_, len)| *len) + bytes;
         let free = rustix::fs::statvfs(&self.directory).map_or(0, |it| it.f_bavail * it.f_frsize);
-        len <= free / UNCOMPRESSED_PART
+        len <= free / UNCOMPRESSED_PART && is_on_disk(&self.directory)
     }
 
     fn store(&self, bytes: &[u8]) -> io::Result<Arc<dyn ValueFile>> {
@@ -111,5 +123,16 @@ impl Drop for Extent {
             let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
             let _ = fallocate(&self.file, hole, self.offset, self.len);
         }
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_in_a_tmpfs_are_always_compressed() {
+        let scratch = ScratchFile { directory: "/dev/shm".into(), file: Mutex::default() };
+        assert!(!scratch.has_ample_space(1));
     }
 }
