@@ -169,7 +169,9 @@ async fn measure(
     checkpoint_if_grown(&mut session, store_bytes).await?;
     until_quiet(site)?;
     let usage = site.sample()?.since(&members);
-    let micros = (usage.cpu_micros - idle_micros_per_second * usage.seconds).max(0.0) + callers;
+    // The bound keeps a high sample of the idle time from making a row look free.
+    let idle = (idle_micros_per_second * usage.seconds).min(usage.cpu_micros / 2.0);
+    let micros = usage.cpu_micros - idle + callers;
     Ok(micros / (*next - first) as f64)
 }
 
