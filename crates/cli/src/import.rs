@@ -113,11 +113,11 @@ impl Import {
     }
 
     fn read(&self) -> Result<KeyFile, Failure> {
-        let (name, text) = match self.file.as_os_str() == "-" {
-            true => ("standard input".into(), text::read(std::io::stdin())),
+        let (name, bytes) = match self.file.as_os_str() == "-" {
+            true => ("standard input".into(), text::read(std::io::stdin(), 0)),
             false => (self.file.to_string_lossy(), text::read_file(&self.file)),
         };
-        text.and_then(|text| self.parse(&text)).map_err(|why| {
+        bytes.and_then(|bytes| self.parse(&text_files::decode(&bytes)?)).map_err(|why| {
             Failure::error(format!("cannot import {name}: {why}. Nothing was changed"))
         })
     }

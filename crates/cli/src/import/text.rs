@@ -1,4 +1,4 @@
-//! Reads the file of an import as text, up to a limit.
+//! Reads the file of an import, up to a limit.
 
 use std::fs::File;
 use std::io::Read;
@@ -8,18 +8,19 @@ use std::path::Path;
 pub(crate) const FILE_BYTES_MAX: u64 = 1 << 30;
 
 /// Like [`read`], but refuses a large file without reading it.
-pub(super) fn read_file(path: &Path) -> Result<String, String> {
+pub(super) fn read_file(path: &Path) -> Result<Vec<u8>, String> {
     let file = File::open(path).map_err(|error| error.to_string())?;
-    check_len(file.metadata().map_or(0, |metadata| metadata.len()))?;
-    read(file)
+    let len = file.metadata().map_or(0, |metadata| metadata.len());
+    check_len(len)?;
+    read(file, len as usize)
 }
 
-/// Returns the text, without its byte order mark.
-pub(super) fn read(source: impl Read) -> Result<String, String> {
-    let mut bytes = Vec::new();
+/// Returns the bytes of a source, with space for `expected_len` of them from the start.
+pub(super) fn read(source: impl Read, expected_len: usize) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::with_capacity(expected_len);
     source.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
     check_len(bytes.len() as u64)?;
-    Ok(text_files::decode(&bytes)?.into_owned())
+    Ok(bytes)
 }
 
 fn check_len(bytes: u64) -> Result<(), String> {
