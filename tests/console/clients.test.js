@@ -156,7 +156,7 @@ test("revocation of leaked leases spares used, renewed and other users' leases",
   kept.push(await (await connect(t, member, "a", "anna")).lease());
   const page = await openConsole(t, member.url, "leases");
   await logIn(page, "root");
-  await see(page, "tr", /^anna3431Revoke leaked$/);
+  await see(page, "tr", /^anna34310Revoke leaked$/);
   const button = page.locator("tr", { hasText: /^anna/ }).getByRole("button");
 
   await alter(page, "clients/leases", (json) => {
@@ -177,6 +177,19 @@ test("revocation of leaked leases spares used, renewed and other users' leases",
   assert.deepEqual(leases.map((/** @type {any} */ it) => it.ID).sort(), kept.sort());
   await page.getByRole("link", { name: "anna", exact: true }).click();
   await see(page, ".card header", /Leases\s*4 leases$/);
+});
+
+test("lease without a known last use counts as unknown, not as leaked", async (t) => {
+  const cluster = await startWithUsers(t);
+  const [member] = cluster.members;
+  await (await connect(t, member, "a", "anna")).lease();
+  const page = await openConsole(t, member.url, "load");
+  await logIn(page, "root");
+  await alter(page, "clients/leases", (json) => {
+    Object.assign(json.leases[0], { last_use: undefined, remaining: 500 });
+  });
+  await go(page, "leases");
+  await see(page, "tr", /^anna101$/);
 });
 
 test("restricted user sees only its own connections and leases", async (t) => {

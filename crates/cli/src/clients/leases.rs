@@ -56,17 +56,20 @@ pub(crate) async fn print_table(out: &Output<'_>, user: String) -> Result<(), Fa
     };
     let heading = ["LEASE", "TTL", "LEFT", "USER", "ADDRESS", "MEMBER", "LAST USE", "KEYS", "KEY"];
     out.session.print(columns(heading, leases.iter().map(row).collect()).concat())?;
-    let mut by_user: BTreeMap<&Bytes, [usize; 2]> = BTreeMap::new();
+    let mut by_user: BTreeMap<&Bytes, [usize; 3]> = BTreeMap::new();
     for lease in &leases {
-        let [all, leaked] = by_user.entry(&lease.user).or_default();
-        (*all, *leaked) = (*all + 1, *leaked + usize::from(is_leaked(lease)));
+        let [all, leaked, unknown] = by_user.entry(&lease.user).or_default();
+        *all += 1;
+        *leaked += usize::from(is_leaked(lease));
+        *unknown += usize::from(is_unknown(lease));
     }
     let mut users = Vec::from_iter(by_user);
     users.sort_by_key(|(_, counts)| std::cmp::Reverse(*counts));
-    let row = |(user, [all, leaked]): (_, [usize; 2])| {
-        [cell(out, user), all.to_string(), leaked.to_string()]
+    let row = |(user, [all, leaked, unknown]): (_, [usize; 3])| {
+        [cell(out, user), all.to_string(), leaked.to_string(), unknown.to_string()]
     };
-    let summary = columns(["USER", "LEASES", "LEAKED"], users.into_iter().map(row).collect());
+    let heading = ["USER", "LEASES", "LEAKED", "UNKNOWN"];
+    let summary = columns(heading, users.into_iter().map(row).collect());
     out.session.print(format!("\n{}", summary.concat()))?;
     report_missing(&missing)
 }
@@ -110,10 +113,15 @@ pub(super) fn with_lease(object: Object, lease: &Lease) -> Object {
 /// that granted it. A healthy client may wait for a third of the TTL before its first renewal, and
 /// again before it renews on a new connection.
 fn is_leaked(lease: &Lease) -> bool {
-    let may_be_used = lease.last_use.as_ref().is_some_and(|it| it.is_renewal || it.is_open);
+    let may_be_used = lease.last_use.as_ref().is_none_or(|it| it.is_renewal || it.is_open);
     // The remaining seconds are rounded down.
     let is_old = lease.remaining >= 0 && lease.ttl - lease.remaining > LEAKED_SECONDS_MIN;
     lease.key_count == 0 && !may_be_used && is_old
+}
+
+/// Returns whether a lease has no keys and no known last use, so that it may be leaked or healthy.
+fn is_unknown(lease: &Lease) -> bool {
+    lease.key_count == 0 && lease.last_use.is_none()
 }
 
 /// Revokes the leaked leases of a user, or `all` of them.
@@ -123,6 +131,8 @@ pub(crate) async fn revoke_of_user(
     all: bool,
 ) -> Result<(), Failure> {
     let (out, client) = (Output::new(session)?, session.client()?);
+    let (of_all_users, _) = read(&client, LeasesRequest::default()).await?;
+    let without_user = of_all_users.into_iter().filter(|it| it.user.is_empty()).count();
     let request = LeasesRequest { user: user.to_owned().into(), ..LeasesRequest::default() };
     let (leases, missing) = read(&client, request).await?;
     if !all && report_missing(&missing).is_err() {
@@ -146,21 +156,31 @@ pub(crate) async fn revoke_of_user(
         progress.set(done, total);
     }
     drop(progress);
+    let unknown = leases.iter().filter(|it| !all && is_unknown(it)).count();
     let text = |_: &()| {
-        let kept = if all || revoked == leases.len() {
-            ""
-        } else {
-            " The others may be in use.\nIf a process still leaks leases, stop it or close its \
-             connection first."
-        };
-        format!(
-            "Revoked {revoked} of the {} known leases of the user {}.{kept}",
-            leases.len(),
-            cell(&out, user)
-        )
+        let (known, user) = (leases.len(), cell(&out, user));
+        let mut text = format!("Revoked {revoked} of the {known} known leases of the user {user}.");
+        if !all && revoked < known {
+            text += " The others may be in use.\nIf a process still leaks leases, stop it or close \
+                     its connection first.";
+        }
+        if unknown > 0 {
+            text += &format!(
+                "\nLeases kept because their last use is unknown: {unknown}. --all revokes them \
+                 too, but also deletes the user's leased keys and locks."
+            );
+        }
+        if without_user > 0 {
+            text += &format!(
+                "\nLeases kept because they have no known user: {without_user}. Find them with \
+                 `raft-kv lease list --long`, and revoke them by their IDs."
+            );
+        }
+        text
     };
     out.rows(&[()], text, |()| {
-        Object::default().field("revoked", revoked).field("leases", leases.len())
+        let object = Object::default().field("revoked", revoked).field("leases", leases.len());
+        object.field("unknown", unknown).field("withoutUser", without_user)
     })?;
     report_missing(&missing)
 }

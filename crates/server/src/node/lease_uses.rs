@@ -26,11 +26,18 @@ const COPIED_MAX: usize = 512;
 #[derive(Default)]
 pub struct LeaseUses(Mutex<Table>);
 
-#[derive(Default)]
 struct Table {
     uses: BTreeMap<i64, LeaseUse>,
     /// The last id that was checked for an ended lease.
     checked: i64,
+    /// The member's start, or the last renewal for which the table had no capacity.
+    complete_since: Instant,
+}
+
+impl Default for Table {
+    fn default() -> Table {
+        Table { uses: BTreeMap::new(), checked: 0, complete_since: Instant::now() }
+    }
 }
 
 /// A grant or a renewal.
@@ -85,6 +92,11 @@ impl LeaseUses {
         }
     }
 
+    /// Returns the time since which every renewal at this member has been recorded.
+    pub fn complete_since(&self) -> Instant {
+        self.table().complete_since
+    }
+
     fn table(&self) -> MutexGuard<'_, Table> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -112,6 +124,8 @@ impl Table {
         // Grants get only half, so that leaked leases do not hide the holders of locks.
         if self.uses.len() < if used.is_renewal { entries_max } else { entries_max / 2 } {
             self.uses.insert(id, used);
+        } else if used.is_renewal {
+            self.complete_since = self.complete_since.max(used.at);
         }
     }
 }

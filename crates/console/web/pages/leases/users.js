@@ -21,21 +21,30 @@ import { button, card, errorNotice, meter, muted, table } from "../../ui/widgets
 const LEAKED_SECONDS_MIN = 2;
 
 const LEAKED =
-  "A leaked lease has no keys, is not new, was never renewed, and its connection is closed.";
+  "A leaked lease has no keys, is not new, was never renewed, and its connection is closed. " +
+  "A lease without keys counts as unknown, and is kept, if the members do not know its last use.";
 
 /** @param {{ grantedSeconds: number, remainingSeconds: number }} lease */
 const isOld = ({ grantedSeconds, remainingSeconds }) =>
   remainingSeconds >= 0 && grantedSeconds - remainingSeconds > LEAKED_SECONDS_MIN;
 
+/** @param {UsedLease} lease */
+const isUnknown = (lease) => lease.keys === 0 && !lease.lastUse;
+
 /** `crates/cli/src/clients/leases.rs` has the same rule. @param {UsedLease} lease */
 const isLeaked = (lease) =>
-  lease.keys === 0 && isOld(lease) && !lease.lastUse?.isRenewal && !lease.lastUse?.isOpen;
+  lease.keys === 0 && isOld(lease) && lease.lastUse?.isOpen === false && !lease.lastUse.isRenewal;
 
 /** Returns a row for each user, those with the most leases first. @param {UsedLease[]} leases */
 export function countByUser(leases) {
   const rows = Array.from(
     Map.groupBy(leases, (lease) => lease.user),
-    ([user, own]) => ({ user, leases: own.length, leaked: own.filter(isLeaked).length }),
+    ([user, own]) => ({
+      user,
+      leases: own.length,
+      leaked: own.filter(isLeaked).length,
+      unknown: own.filter(isUnknown).length,
+    }),
   );
   return rows.sort((a, b) => b.leases - a.leases);
 }
@@ -57,6 +66,7 @@ export function usersCard(counts, pager) {
     ["User", name, "wide"],
     ["Leases", (count) => integer(count.leases), "number"],
     ["Leaked", (count) => integer(count.leaked), "number"],
+    ["Unknown", (count) => integer(count.unknown), "number optional"],
     ["", revocation, "number"],
   ]);
   return card("Leases by user", pager.controls(counts.length), rows, h("footer", "", LEAKED));

@@ -4,8 +4,9 @@ use bytes::Bytes;
 use prost::Message as _;
 use proto::clients::part_request::Request;
 use proto::clients::{CloseRequest, ListRequest, PartRequest};
-use proto::etcdserverpb::{LeaseGrantRequest, PutRequest};
+use proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest};
 use serde_json::{Value, json};
+use tokio::sync::mpsc::unbounded_channel;
 use tonic::Code;
 
 use crate::support::cluster::{Cluster, Kind, START_LIMIT};
@@ -29,6 +30,24 @@ async fn rows(cluster: &Cluster, user: &str, words: &str) -> Vec<Value> {
 
 fn field<'a>(rows: &'a [Value], name: &str) -> Vec<&'a str> {
     rows.iter().map(|it| it[name].as_str().unwrap_or_default()).collect()
+}
+
+async fn until_no_lease_is_new(cluster: &Cluster) {
+    let is_old = |it: &Value| (0..3597).contains(&it["remaining"].as_i64().unwrap_or(-1));
+    until("no lease is new", async || {
+        rows(cluster, "root", "lease list --long").await.iter().all(is_old)
+    })
+    .await;
+}
+
+/// Grants a lease of the user `a` at the first member, over a connection that is then closed.
+async fn grant_and_close(cluster: &Cluster, id: i64) {
+    grant(&login(&cluster.members[0], "a").await, id).await;
+    let last_use = async || {
+        let leases = rows(cluster, "root", "lease list --long").await;
+        leases.iter().find(|it| it["lease"] == format!("{id:016x}")).unwrap()["lastUse"].clone()
+    };
+    until("the connection is closed", async || last_use().await["isOpen"] == false).await;
 }
 
 #[tokio::test]
@@ -160,11 +179,7 @@ async fn revocation_of_leaked_leases_spares_those_in_use_and_those_of_other_user
     let all = rows(&cluster, "root", "lease list --long").await;
     assert_eq!(field(&all, "user"), ["a", "a", "a", "a", "a", "b", "a"]);
     assert_eq!((&all[1]["ttl"], &all[1]["keys"]), (&json!(3600), &json!(1)));
-    let is_old = |it: &Value| it["remaining"].as_i64().unwrap() < 3597;
-    until("no lease is new", async || {
-        rows(&cluster, "root", "lease list --long").await.iter().all(is_old)
-    })
-    .await;
+    until_no_lease_is_new(&cluster).await;
     assert_prints(&run_as(&cluster, "b", "lease revoke --of-user a").await, true, &["0 of the 0"]);
     assert!(as_root(&cluster, "lease revoke --of-user a").await.contains("Revoked 3 of the 6"));
     let ids = async || {
@@ -178,4 +193,54 @@ async fn revocation_of_leaked_leases_spares_those_in_use_and_those_of_other_user
     cluster.members[2].kill();
     let refusal = run_as(&cluster, "root", "lease revoke --of-user a").await;
     assert_prints(&refusal, false, &["revoked no lease"]);
+}
+
+#[tokio::test]
+async fn revocation_after_a_restart_keeps_and_counts_leases_with_forgotten_uses() {
+    let mut cluster = three_members().await;
+    grant_and_close(&cluster, 1).await;
+    let a = login(&cluster.members[1], "a").await;
+    renew(&a).await;
+    grant(&a, 2).await;
+    cluster.members[1].kill();
+    cluster.members[1].start();
+    let is_complete = async || run_as(&cluster, "root", "lease list --long").await.status.success();
+    until("all members respond", is_complete).await;
+    until_no_lease_is_new(&cluster).await;
+    let output = run_as(&cluster, "root", "lease revoke --of-user a").await;
+    assert_prints(&output, true, &["Revoked 0 of the 1", "last use is unknown: 1."]);
+
+    grant_and_close(&cluster, 3).await;
+    until_no_lease_is_new(&cluster).await;
+    assert!(as_root(&cluster, "lease revoke --of-user a").await.contains("Revoked 1 of the 2"));
+    let output = run_as(&cluster, "root", "lease revoke --of-user a --all").await;
+    assert_prints(&output, true, &["Revoked 1 of the 1", "no known user: 1."]);
+}
+
+#[tokio::test]
+async fn revocation_with_a_full_table_keeps_leases_with_dropped_uses() {
+    // This is the capacity of the table of last uses with that memory. Grants get half of it.
+    const ENTRIES: i64 = 2520;
+    let cluster = teams::start(&["--memory-limit=64MiB"]).await;
+    let a = login(&cluster.members[0], "a").await;
+    grant_and_close(&cluster, 1).await;
+    for id in 2..=ENTRIES + 1 {
+        grant(&a, id).await;
+    }
+    until_no_lease_is_new(&cluster).await;
+    let table = as_root(&cluster, "lease list --of-user a").await;
+    let counts: Vec<_> = table.lines().last().unwrap().split_whitespace().collect();
+    assert_eq!(counts, ["a", "2521", "1", "1261"]);
+
+    // The last renewal is dropped, so lease 1 no longer counts as never renewed either.
+    let (requests, sent) = unbounded_channel();
+    for id in ENTRIES / 2 + 1..=ENTRIES + 1 {
+        requests.send(LeaseKeepAliveRequest { id }.encode_to_vec().into()).unwrap();
+    }
+    drop(requests);
+    let mut renewals = a.stream("/etcdserverpb.Lease/LeaseKeepAlive", sent).await.unwrap();
+    while renewals.message().await.unwrap().is_some() {}
+    let output = run_as(&cluster, "root", "lease revoke --of-user a").await;
+    assert_prints(&output, true, &["Revoked 0 of the 2521", "last use is unknown: 2."]);
+    assert!(as_root(&cluster, "lease revoke --of-user a --all").await.contains("Revoked 2521"));
 }

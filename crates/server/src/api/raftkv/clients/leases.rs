@@ -23,7 +23,7 @@ use proto::clients::part_request::Request;
 use replica::{Action, Actor, LeaseQuery, ReadState, Reply};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use store::{Address, LeaseId, Span};
 use tonic::Status;
 
@@ -50,8 +50,19 @@ pub(super) async fn list(
         return Ok((pb::LeasesResponse::default(), None));
     };
     let selected = Request::Leases(pb::SelectedLeases { first: first.id, last: last.id, ids });
+    let start = Instant::now();
     let (parts, missing) = viewer.gather((selected, Duration::ZERO), |_| true).await?;
+    // The members have read their clocks at different moments of the call.
+    let skew_ms = start.elapsed().as_millis() as u64;
+    let complete_ms = parts.iter().map(|it| it.total).min().unwrap_or(0).saturating_sub(skew_ms);
     add_users(&mut leases, parts.into_iter().flat_map(|it| it.leases));
+    // An older grant may have been followed by a renewal that no member has in its table. Clients
+    // would take such a lease for leaked, so its last use is reported as unknown.
+    for lease in leases.iter_mut().filter(|it| it.key_count == 0) {
+        lease
+            .last_use
+            .take_if(|it| !it.is_renewal && !it.is_open && it.milliseconds_ago >= complete_ms);
+    }
     leases.retain(|it| user.is_empty() || it.user == user);
     if let Some(own) = &viewer.restricted_to {
         leases.retain(|it| it.user == own);
@@ -126,6 +137,7 @@ async fn add_remaining_times(leases: &mut [pb::Lease]) {
 }
 
 /// Returns the users that have granted these leases at this member, and their last uses here.
+/// `total` is the number of milliseconds for which this member has recorded every renewal.
 pub(super) async fn known_here(
     service: Arc<MemberHandle>,
     pb::SelectedLeases { first, last, ids }: pb::SelectedLeases,
@@ -150,7 +162,8 @@ pub(super) async fn known_here(
                 ..Default::default()
             }));
         });
-        pb::PartResponse { leases, ..Default::default() }
+        let total = member.lease_uses.complete_since().elapsed().as_millis() as u64;
+        pb::PartResponse { leases, total, ..Default::default() }
     };
     service.resources.executors.readers.run(Holder::default(), Length::Medium, read).await
 }
