@@ -5,6 +5,7 @@
 mod atomic;
 mod diff;
 mod key_file;
+mod limits;
 mod plan;
 mod suspects;
 mod text;
@@ -26,6 +27,7 @@ use crate::signals::Signals;
 use crate::stdio::print_error;
 use atomic::Atomic;
 use key_file::{Entry, KeyFile};
+use limits::Limits;
 use plan::Plan;
 pub(crate) use text::FILE_BYTES_MAX;
 
@@ -56,6 +58,9 @@ pub struct Import {
     /// Also delete the keys of the prefix that the file lacks, except leased ones; implies --overwrite
     #[arg(long, requires = "prefix")]
     prune: bool,
+    /// Let --prune delete keys outside the file's folder, or below a prefix that does not end with /
+    #[arg(long, requires = "prune")]
+    force: bool,
     /// Apply all changes in one revision, or none of them
     #[arg(long, requires = "prefix")]
     atomic: bool,
@@ -65,7 +70,7 @@ pub struct Import {
     /// Accept binary values whose base64 looks like text that was typed, such as 6379
     #[arg(long)]
     binary: bool,
-    /// Print a line diff of every change, and change nothing
+    /// Print a line diff of every change, and change nothing; fails if --yes would be refused
     #[arg(long)]
     dry_run: bool,
     /// With --dry-run, exit with status 10 if the cluster differs from the file
@@ -90,7 +95,7 @@ pub fn import(options: &Import, global: &Global) -> ExitCode {
                 go_values::quote(&options.prefix())
             )));
         }
-        if !(options.dry_run || options.yes) {
+        if !options.is_unattended() {
             bulk::require_terminal()?;
         }
         options.run(session, &options.read()?).await
@@ -107,9 +112,9 @@ impl Import {
         self.overwrite || self.prune
     }
 
-    /// Returns whether the command writes without a confirmation.
+    /// Returns whether the command writes without a confirmation, or is the dry run of such a write.
     fn is_unattended(&self) -> bool {
-        self.yes && !self.dry_run
+        self.yes || self.dry_run
     }
 
     fn read(&self) -> Result<KeyFile, Failure> {
@@ -153,8 +158,12 @@ impl Import {
         session.print(plan.describe())?;
         let mut atomic = None;
         if !plan.writes.is_empty() {
+            self.check_deletions(file, &plan)?;
+            let limits = Limits::read(&client).await;
             if self.atomic {
-                atomic = Some(Atomic::new(&client, self, &plan, header.revision).await?);
+                atomic = Some(Atomic::new(&limits, self, &plan, header.revision)?);
+            } else {
+                limits.check_each(&plan.writes)?;
             }
             let space = Space::read(session, &client, header.cluster_id, &plan.writes).await;
             self.check_space(&space, &plan)?;
@@ -168,11 +177,29 @@ impl Import {
                 Ok(())
             };
         }
-        self.confirm(file, &plan)?;
+        self.confirm(&plan)?;
         match atomic {
             Some(atomic) => atomic.apply(session, &client, self, file).await,
             None => write(session, &client, &plan.writes).await,
         }
+    }
+
+    /// Refuses deletions that look like a mistake, unless the user is going to confirm them.
+    fn check_deletions(&self, file: &KeyFile, plan: &Plan<'_>) -> Result<(), Failure> {
+        if self.is_unattended() && file.entries.is_empty() {
+            return Err(Failure::error(
+                "the file has no keys, so --prune would empty the prefix; check the file, or omit \
+                 --yes and --dry-run to confirm. Nothing was changed",
+            ));
+        }
+        let Some(doubt) = plan.doubt.as_ref().filter(|_| !self.force) else { return Ok(()) };
+        if self.is_unattended() {
+            return Err(Failure::error(format!(
+                "{doubt}; check --prefix, and add --force if it is right. Nothing was changed"
+            )));
+        }
+        print_error(format_args!("Warning: {doubt}."));
+        Ok(())
     }
 
     fn check_space(&self, space: &Space, plan: &Plan<'_>) -> Result<(), Failure> {
@@ -188,12 +215,8 @@ impl Import {
         )))
     }
 
-    fn confirm(&self, file: &KeyFile, plan: &Plan<'_>) -> Result<(), Failure> {
+    fn confirm(&self, plan: &Plan<'_>) -> Result<(), Failure> {
         match plan.counts() {
-            _ if self.yes && file.entries.is_empty() => Err(Failure::error(
-                "the file has no keys, so --prune would empty the prefix; check the file, or omit \
-                 --yes to confirm. Nothing was changed",
-            )),
             _ if self.yes => Ok(()),
             (written, 0) => bulk::confirm(written),
             (written, deleted) => bulk::confirmation::ask(&format!(

@@ -11,6 +11,7 @@ use raft_kv_client::{Client, Compare, Comparison, Error, Op, Txn, prefix_range};
 
 use super::Import;
 use super::key_file::KeyFile;
+use super::limits::{Limits, request_bytes};
 use super::plan::Plan;
 use crate::bulk::count_changes;
 use crate::failure::Failure;
@@ -24,8 +25,6 @@ const KEYS_MAX: usize = 10_000;
 /// Maximum length of a list of operations. `--max-txn-ops` limits the sum of the lengths on a path
 /// through nested transactions, so a tree of short lists holds far more keys than one long list.
 const LIST_LEN_MAX: usize = 4;
-/// The bytes that a member adds to a request before it checks `--max-request-bytes`.
-const ENVELOPE_BYTES: usize = 17;
 
 /// The transaction of an import.
 pub(super) struct Atomic {
@@ -38,9 +37,9 @@ pub(super) struct Atomic {
 
 impl Atomic {
     /// Builds the transaction of a plan that was begun at `revision`. Fails if it exceeds a limit of
-    /// any member, so that the result does not depend on the endpoint. etcd reports no limits.
-    pub(super) async fn new(
-        client: &Client,
+    /// any member.
+    pub(super) fn new(
+        limits: &Limits,
         options: &Import,
         plan: &Plan<'_>,
         revision: i64,
@@ -63,12 +62,9 @@ impl Atomic {
         let txn = all_of(&list).when(unmodified);
         let atomic = Atomic { txn, ops: ops + list.len(), counts: plan.counts() };
 
-        let members = client.cluster_status(false).await.unwrap_or_default().members;
         for limit in [TooBig::Bytes, TooBig::Ops] {
             let (flag, needed) = atomic.need(limit);
-            let settings = members.iter().flat_map(|it| &it.settings).filter(|it| it.flag == flag);
-            let lowest = settings.filter_map(|it| it.value.parse::<usize>().ok()).min();
-            if let Some(lowest) = lowest.filter(|lowest| *lowest < needed) {
+            if let Some(lowest) = limits.lowest(flag).filter(|lowest| *lowest < needed) {
                 return Err(atomic.exceeds(limit, &lowest.to_string()));
             }
         }
@@ -145,7 +141,7 @@ impl Atomic {
     fn need(&self, limit: TooBig) -> (&'static str, usize) {
         match limit {
             TooBig::Ops => ("max-txn-ops", self.ops),
-            TooBig::Bytes => ("max-request-bytes", self.txn.encoded_len() + ENVELOPE_BYTES),
+            TooBig::Bytes => ("max-request-bytes", request_bytes(&self.txn)),
         }
     }
 

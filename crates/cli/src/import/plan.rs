@@ -13,7 +13,6 @@ use crate::failure::Failure;
 use crate::progress::Progress;
 use crate::retry::{RETRY_TIMEOUT, retry};
 use crate::session::Session;
-use crate::stdio::print_error;
 
 /// The changes that import a file.
 pub(super) struct Plan<'a> {
@@ -23,6 +22,8 @@ pub(super) struct Plan<'a> {
     pub(super) writes: Vec<Write>,
     /// With `--atomic`: puts of the unchanged keys, each for the case that its key is deleted.
     pub(super) rewrites: Vec<Write>,
+    /// Describes the first deletion that suggests a wrong prefix.
+    pub(super) doubt: Option<String>,
     missing: Group,
     differing: Group,
     /// Missing keys that had a lease. Its id is not reused, because in this cluster it may belong
@@ -51,6 +52,7 @@ impl<'a> Plan<'a> {
             options,
             writes,
             rewrites,
+            doubt: None,
             missing,
             differing,
             leased,
@@ -113,7 +115,7 @@ impl<'a> Plan<'a> {
     /// Adds the keys of the prefix that the file lacks.
     async fn prune(&mut self, client: &Client, file: &KeyFile) -> Result<(), Failure> {
         let prefix = self.options.prefix();
-        let mut unchecked_folder = Some(file.folder());
+        let folder = file.folder();
         let mut pages = read(client, Get::prefix(prefix.clone()));
         while let Some(now) = pages.next().await.map_err(|it| unreadable("prefix", &prefix, &it))? {
             if file.entries.binary_search_by(|entry| entry.key.cmp(&now.key)).is_ok() {
@@ -123,29 +125,12 @@ impl<'a> Plan<'a> {
                 self.spared.add(&now.key);
                 continue;
             }
-            if let Some(folder) = unchecked_folder.take_if(|it| !now.key.starts_with(it)) {
-                self.doubt_prefix(&now.key, folder)?;
-            }
+            self.doubt = self.doubt.take().or_else(|| doubt_prefix(&prefix, folder, &now.key));
             self.pruned.add(&now.key);
             self.show("delete", &now.key, Some(&now), None)?;
             // Copied, because a slice would retain the whole page.
             self.writes.push(write(Bytes::copy_from_slice(&now.key), None, Some(&now)));
         }
-        Ok(())
-    }
-
-    /// Refuses or warns that `key` is to be deleted although it lies outside the file's folder. The
-    /// prefix is then probably too short, as `/shop/$FOLDER` is with an unset variable.
-    fn doubt_prefix(&self, key: &[u8], folder: &[u8]) -> Result<(), Failure> {
-        let (key, folder) = (quote(key), quote(folder));
-        let message = format!(
-            "--prune would delete {key}, although the file has no key outside {folder}; use that \
-             folder as --prefix, or omit --yes to confirm the deletion"
-        );
-        if self.options.is_unattended() {
-            return Err(Failure::error(format!("{message}. Nothing was changed")));
-        }
-        print_error(format_args!("Warning: {message}."));
         Ok(())
     }
 
@@ -195,6 +180,19 @@ impl<'a> Plan<'a> {
         let lines = diff(now.map(|now| &now.value[..]), new);
         self.session.print(format!("{label} {}\n{lines}", quote(key)))
     }
+}
+
+/// Returns why the deletion of `key` suggests a prefix that is too short, as `/shop/$FOLDER` is with
+/// an unset variable. `folder` holds all keys of the file.
+fn doubt_prefix(prefix: &[u8], folder: &[u8], key: &[u8]) -> Option<String> {
+    let reason = if !prefix.ends_with(b"/") {
+        format!("and the prefix {} does not end with /, so it may match too much", quote(prefix))
+    } else if !key.starts_with(folder) {
+        format!("although the file has no key outside {}", quote(folder))
+    } else {
+        return None;
+    };
+    Some(format!("--prune would delete {}, {reason}", quote(key)))
 }
 
 /// Returns a write that replaces the version `now`, and keeps its lease.

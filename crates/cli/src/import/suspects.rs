@@ -49,7 +49,7 @@ impl<'a> Suspects<'a> {
         let (message, is_refused) = if self.lacks_values {
             let message = "all values in the file are empty, as after `get --keys-only`, so \
                 --overwrite would empty the current values; export the keys with their values, or \
-                omit --yes to confirm";
+                omit --yes and --dry-run to confirm";
             (message.to_owned(), replaced.is_some() && self.options.is_unattended())
         } else {
             let was_text = match entry.revision {

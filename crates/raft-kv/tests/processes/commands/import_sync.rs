@@ -89,19 +89,42 @@ fn prune_keeps_the_current_value_of_a_key_that_was_exported_with_a_lease() {
 }
 
 #[test]
-fn prune_outside_the_folder_of_the_file_needs_a_confirmation() {
+fn prune_with_a_doubtful_prefix_needs_force_or_a_confirmation() {
     block_on(async {
         let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
-        let before = put(&cluster, "app/orders/1 paid").await;
-        let file = json!({"app/config/db/host": "1", "app/config/dns": "1"});
-        let doubt = r#"delete "app/orders/1", although the file has no key outside "app/config/""#;
-        assert_prints(&sync(&cluster, &file).await, false, &[doubt, "Nothing was changed"]);
-        let check = import(&cluster, &file, &format!("{SYNC} --dry-run --exit-code")).await;
-        assert_prints(&check, false, &[doubt]);
-        assert_eq!((check.status.code(), revision(&cluster).await), (Some(10), before));
-        let mut terminal = preview(&cluster, &file, "");
+        for (prefix, kept, deleted, doubt) in [
+            ("app/", "app/db/host", "app/banner", r#"the file has no key outside "app/db/""#),
+            ("shop:", "shop:config:port", "shop:orders:1", "does not end with /"),
+            ("/shop/config", "/shop/config", "/shop/config-old/a", "does not end with /"),
+        ] {
+            let before = put(&cluster, &format!("{deleted} 1")).await;
+            let file = json!({kept: "1"});
+            let run = async |flags| {
+                import(&cluster, &file, &format!("--prefix {prefix} --prune {flags}")).await
+            };
+            assert_prints(&run("--yes").await, false, &[deleted, doubt, "add --force"]);
+            assert_prints(&run("--dry-run").await, false, &["to be deleted", doubt, "add --force"]);
+            stdout(run("--dry-run --force").await);
+            assert_eq!(revision(&cluster).await, before);
+            assert_prints(&run("--yes --force").await, true, &["deleted 1 key"]);
+        }
+        let mut terminal = preview(&cluster, &json!({"app/web/port": "1"}), "");
         terminal.type_keys("y\n");
         assert_ends(terminal, 0, "deleted 1 key");
+    });
+}
+
+#[test]
+fn prune_deletes_nothing_if_a_key_exceeds_the_request_limit() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &["--max-request-bytes=5000"]).await;
+        let before = put(&cluster, "app/old 1").await;
+        let file = json!({"app/a": "1", "app/new": "x".repeat(5000), "app/z": "1"});
+        for flag in ["--dry-run", "--yes"] {
+            let output = import(&cluster, &file, &format!("--prefix app/ --prune {flag}")).await;
+            assert_prints(&output, false, &[r#""app/new" needs --max-request-bytes="#, "has 5000"]);
+        }
+        assert_eq!(revision(&cluster).await, before);
     });
 }
 
@@ -117,13 +140,16 @@ fn prune_refuses_a_wrong_prefix_and_an_incomplete_file() {
             (&file, "", "--prefix"),
             (&file, "--prefix ''", "all applications"),
             (&json!({"/app/b": "1"}), "--prefix /", "all applications"),
-            (&file, "--prefix app", r#"would delete "apple""#),
+            (&file, "--prefix app", "does not end with /"),
             (&file, "--prefix shop/", r#"line 1, column 10: the key "app/b" does not begin"#),
-            (&json!({}), "--prefix app/", "has no keys"),
+            (&json!({}), "--prefix app/ --force", "has no keys"),
+            (&json!({"kvs": [{"key": "YXBwL2E="}]}), "--prefix app/ --force", "would empty"),
             (&partial, "--prefix app/", "only the first keys"),
         ] {
-            let output = import(&cluster, file, &format!("{prefix} --prune --yes")).await;
-            assert_prints(&output, false, &[text]);
+            for flag in ["--yes", "--dry-run"] {
+                let output = import(&cluster, file, &format!("{prefix} --prune {flag}")).await;
+                assert_prints(&output, false, &[text]);
+            }
         }
         assert_eq!(revision(&cluster).await, before);
         let mut terminal = preview(&cluster, &json!({}), "");
