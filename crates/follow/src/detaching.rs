@@ -4,13 +4,14 @@ use crate::claims::comes_after;
 use crate::error::Error;
 use crate::host::{Connection, Host, Kind};
 use crate::source::Source;
-use crate::standbys;
 use crate::state::{State, commit};
 use proto::follow::StatusResponse;
 use wire::log::follow_change::Step;
 
 const WAY_BACK: &str =
     "Here, `raft-kv follow restart` discards the data, and makes this cluster a standby again.";
+const IS_MISSED: &str = "A Raft-KV source reports a silent standby until this cluster follows again, or \
+    you run `raft-kv follow stop URLS` there.";
 const MAY_BE_FENCED: &str = "\nWarning: the source is below feature level 20, so it fences this copy \
     while it watches these URLs. Upgrade it, or run `raft-kv follow stop` there.";
 
@@ -36,19 +37,9 @@ pub(crate) async fn detach(
     }
     commit(host, Step::Detach(true)).await?;
     let revision = host.state().following().detached_at();
-    let is_told = match &connected {
-        Some(source) => standbys::report(host, source).await.is_ok(),
-        None => false,
-    };
-    let note = if is_told {
-        ""
-    } else {
-        " A Raft-KV source reports a silent standby until you run `raft-kv follow stop URLS` there, \
-         with this cluster's URLs."
-    };
     Ok(format!(
         "Detached at revision {revision}. This cluster accepts writes, and cluster {source:x} stays \
-         primary.{note}\n{WAY_BACK}{warning}"
+         primary.\n{IS_MISSED}\n{WAY_BACK}{warning}"
     ))
 }
 

@@ -12,7 +12,7 @@ const IS_STOPPED: &str = "following is stopped; run `raft-kv follow start`";
 const IS_COPYING: &str = "the source is still being copied; see `raft-kv follow status`";
 const RELAYS: &str = "this cluster relays its clients; run `raft-kv follow relay off` first";
 const SOURCE_FOLLOWS: &str = "the cluster that this one has replaced is its standby; to switch back, \
-    run `raft-kv follow promote` there";
+    run `raft-kv follow promote` there. If it no longer follows, first run `raft-kv follow stop URLS` here";
 const IS_DETACHED: &str = "this cluster is detached; `raft-kv follow restart` discards its data, and \
     makes it a standby again";
 

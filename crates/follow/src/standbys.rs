@@ -11,7 +11,7 @@ use tonic::Status;
 use wire::checkpoint::KnownStandby;
 use wire::log::follow_change::Step;
 
-/// Tells the source that this cluster follows it, or no longer does.
+/// Tells the source that this cluster follows it.
 pub(crate) async fn report(
     host: &impl Host,
     source: &Source<impl Connection>,
@@ -21,7 +21,6 @@ pub(crate) async fn report(
     }
     let (state, mut report) = (host.state(), StandbyReport::default());
     (report.cluster_id, report.client_urls) = (host.cluster_id(), state.client_urls());
-    report.has_left = state.following().detached_at() > 0;
     drop(state);
     let sent = source.call::<()>("/raftkv.follow.v1.Standbys/Report", report).await;
     implemented(sent).map(drop).map_err(Error::of_source)
@@ -36,10 +35,10 @@ pub async fn serve_report(member: &impl Member, report: StandbyReport) -> Result
     let state = member.state();
     let listed = &state.following().standbys;
     let step = match listed.iter().find(|it| it.cluster == new.cluster) {
-        _ if state.is_paused() || !state.following().is_primary() => None,
-        Some(_) if report.has_left => Some(Step::ForgetStandby(new.cluster)),
+        // Release 0.4.0 reports a detachment. The standby stays listed, so that it is missed.
+        _ if report.has_left || state.is_paused() || !state.following().is_primary() => None,
         Some(known) if *known != new => Some(Step::NoteStandby(new)),
-        None if !report.has_left && listed.len() < STANDBYS_MAX => Some(Step::NoteStandby(new)),
+        None if listed.len() < STANDBYS_MAX => Some(Step::NoteStandby(new)),
         Some(_) | None => None,
     };
     drop(state);

@@ -231,6 +231,7 @@ fn force_accepts_a_further_prefix_beside_an_administrator_with_a_folder() {
 fn lasting_detached_copy_becomes_a_staging_copy_and_loses_its_access() {
     let (site, _m1, s1) = Site::with_pair();
     site.setup("app shop --dir standby", true, "standby/app-shop");
+    site.until_prints(ADMIN, "follow status", true, &site.url("s1"));
     site.prints(STANDBY, "follow detach --yes", true, "Detached");
     site.prints(STANDBY, "put /shop/fixture kept", true, "OK");
     let _t1 = site.stage(STANDBY);
@@ -241,6 +242,7 @@ fn lasting_detached_copy_becomes_a_staging_copy_and_loses_its_access() {
     let mut spec: Value = site.read("raft-kv-cluster/cluster.json").parse().unwrap();
     spec["partners"] = json!([]);
     write("raft-kv-cluster/cluster.json", spec.to_string());
+    site.prints(ADMIN, &format!("follow stop {}", site.url("s1")), true, "no longer lists");
     raft_kv("cert --dir next --client root").current_dir(site.0.path()).succeeds();
     let step = |file: &str, text: String, renew: &str| {
         write(&format!("raft-kv-cluster/{file}"), text);
