@@ -386,6 +386,13 @@ impl Replica {
         let sets_key_at =
             |level| lacks_key && level >= FeatureLevel::SAFE_DEFAULTS && !self.spare_key.is_empty();
         let is_done = self.context.supported_levels.is_latest(current) && !sets_key_at(current);
+        // The previous release may be the operator's way out of an outage. A peer's handshake
+        // precedes its health report, so a peer without a report holds the level too.
+        let ids = self.context.state.cluster().members.all.iter().map(|member| member.id);
+        let pending = ids.take_while(|_| !is_done);
+        let may_be_unprotected =
+            |id: &_| self.health.is_unprotected(&self.context, *id) != Some(false);
+        self.context.supported_levels.unprotected = pending.filter(may_be_unprotected).collect();
         // Before an entry of its own term is applied a leader may not know the level of its log.
         if is_done || !self.context.leads(applied.term) {
             return;

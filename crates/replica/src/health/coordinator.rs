@@ -168,6 +168,28 @@ impl Health {
         voters.peek().is_some() && voters.all(|(_, (_, it))| it.impairments.contains(impairment))
     }
 
+    /// Returns whether a member is [unprotected](Ailment::Unprotected); `None` if that depends on a
+    /// health report which this member lacks.
+    pub(crate) fn is_unprotected(&self, context: &Context, member: NodeId) -> Option<bool> {
+        let cluster = context.state.cluster();
+        // A primary refuses clients for the sake of following only while it is about to follow.
+        let is_primary = cluster.following.is_primary() && !self.following.refuses_clients;
+        if cluster.auth.is_enabled() || !is_primary {
+            Some(false)
+        } else if member == context.id {
+            Some(self.declared.has_root_password)
+        } else {
+            self.peers.get(&member).map(|(_, report)| report.declared.has_root_password)
+        }
+    }
+
+    /// Returns whether the leader and all other voters that this member hears are unprotected.
+    pub(crate) fn are_all_unprotected(&self, context: &Context) -> bool {
+        let is_unprotected = |id| self.is_unprotected(context, id);
+        context.status().leader.and_then(is_unprotected) == Some(true)
+            && context.node.membership().voters().all(|id| is_unprotected(id) != Some(false))
+    }
+
     fn is_slow(&self, peer: NodeId) -> bool {
         self.peers_with(Impairment::DiskSlow).any(|id| id == peer)
     }
@@ -201,7 +223,9 @@ impl Health {
 
     /// Sends this member's health report to a new peer connection, so that it precedes its votes.
     pub(crate) fn on_supports(&self, peer: NodeId, outbox: &mut Outbox) {
-        outbox.peers.push((peer, PeerMessage::HealthReport(self.seen.own.clone())));
+        // Before the first tick, the last report lacks the settings.
+        let report = HealthReport { declared: self.declared, ..self.seen.own.clone() };
+        outbox.peers.push((peer, PeerMessage::HealthReport(report)));
     }
 
     /// Begins the next measurement of the lag, if it is due and there is a leader.
@@ -436,11 +460,7 @@ impl Health {
             lacks_quorum: lacks_leader || self.leader_lacks_quorum(context),
             // A member that the log has not admitted yet counts for no quorum.
             is_behind: is_behind || !node.is_admitted(),
-            // A primary refuses clients for the sake of following only while it is about to follow.
-            is_unprotected: self.declared.has_root_password
-                && !context.state.cluster().auth.is_enabled()
-                && context.state.cluster().following.is_primary()
-                && !self.following.refuses_clients,
+            is_unprotected: self.is_unprotected(context, context.id) == Some(true),
         }
     }
 

@@ -28,11 +28,14 @@ pub(crate) struct LeaseClock {
     now: Duration,
     /// The sum of what did not count, until its owner resets it.
     pub(crate) skipped: Duration,
+    /// Whether time does not count, because no member accepts renewals from clients.
+    pub(crate) is_stopped: bool,
 }
 
 impl LeaseClock {
     pub(crate) fn new(tick: Duration, gap_max: Duration) -> LeaseClock {
-        LeaseClock { tick, gap_max, read: None, now: Duration::ZERO, skipped: Duration::ZERO }
+        let (now, skipped) = (Duration::ZERO, Duration::ZERO);
+        LeaseClock { tick, gap_max, read: None, now, skipped, is_stopped: false }
     }
 
     /// Takes a reading of the system's clock.
@@ -40,8 +43,10 @@ impl LeaseClock {
         let gap = read.saturating_sub(self.read.unwrap_or(read));
         let counted = if gap > self.gap_max { self.tick } else { gap };
         self.read = self.read.max(Some(read));
-        self.now += counted;
-        self.skipped += gap - counted;
+        if !self.is_stopped {
+            self.now += counted;
+            self.skipped += gap - counted;
+        }
     }
 
     pub(crate) fn now(&self) -> Micros {

@@ -19,7 +19,8 @@
 //!   the leader knows what this member had noted: it noted that first. If the last leader and with it a majority are gone or have
 //!   forgotten, any lease may have been renewed at their last moment, and each gets its whole time-to-live again.
 //! - When the voters change, the majorities of before count, too, until the leader has told all again.
-//! - While there is no leader nobody can renew a lease, so that time does not count.
+//! - While there is no leader nobody can renew a lease, so that time does not count. Nor does the time in which all
+//!   reachable voters are [unprotected](crate::Ailment::Unprotected), because they refuse every client.
 //!
 //! Each member measures time by its own clock ([`LeaseClock`]), and tells others ages: no clocks are compared.
 

@@ -4,14 +4,14 @@ use crate::state::cluster::members::Member;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::unsupported::Unsupported;
 use raft::{NodeId, Term};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The facts about a member's process that decide whether the feature level may rise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Support {
     /// The highest level that its release supports.
     pub level: FeatureLevel,
-    /// Whether it has `--hold-upgrade`.
+    /// Whether it has `--hold-upgrade`, or may be [unprotected](crate::Ailment::Unprotected).
     pub holds: bool,
 }
 
@@ -38,13 +38,20 @@ pub type Supports = BTreeMap<NodeId, Support>;
 pub(crate) struct SupportedLevels {
     own: Support,
     peers: Supports,
+    /// The members that hold a pending upgrade, because they may be unprotected.
+    pub(crate) unprotected: BTreeSet<NodeId>,
     /// The level that this member last proposed, and its term: once is enough.
     proposed: Option<(Term, FeatureLevel)>,
 }
 
 impl SupportedLevels {
     pub(crate) fn new(own: Support) -> SupportedLevels {
-        SupportedLevels { own, peers: BTreeMap::new(), proposed: None }
+        SupportedLevels {
+            own,
+            peers: BTreeMap::new(),
+            unprotected: BTreeSet::new(),
+            proposed: None,
+        }
     }
 
     /// Notes what the release that a peer runs now supports.
@@ -64,7 +71,10 @@ impl SupportedLevels {
 
     /// Iterates over the connected peers and this member.
     pub(crate) fn all(&self, own: NodeId) -> impl Iterator<Item = (NodeId, Support)> {
-        self.peers.iter().map(|(id, support)| (*id, *support)).chain([(own, self.own)])
+        let all = self.peers.iter().map(|(id, support)| (*id, *support)).chain([(own, self.own)]);
+        all.map(|(id, it)| {
+            (id, Support { holds: it.holds || self.unprotected.contains(&id), ..it })
+        })
     }
 
     /// Returns whether a peer is connected.
@@ -93,8 +103,8 @@ impl SupportedLevels {
         is_waited_for: impl Fn(NodeId) -> bool,
     ) -> Option<FeatureLevel> {
         let supported = |id: NodeId| {
-            let support = if id == own { Some(&self.own) } else { self.peers.get(&id) };
-            support.map_or(current, |it| it.automatic_level(current))
+            let support = self.all(own).find(|(member, _)| *member == id);
+            support.map_or(current, |(_, it)| it.automatic_level(current))
         };
         let counts = |id: &NodeId| *id == own || self.peers.contains_key(id) || is_waited_for(*id);
         let all = members.iter().map(|member| member.id).filter(counts).map(supported).min()?;

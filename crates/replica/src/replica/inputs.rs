@@ -148,6 +148,7 @@ impl Replica {
         self.space.tick(&mut self.context, &mut self.checkpoints, &self.health, outbox);
         let findings = self.findings();
         self.health.tick(&mut self.context, findings, self.transfer.is_some(), outbox);
+        self.leases.clock.is_stopped = self.health.are_all_unprotected(&self.context);
     }
 
     fn on_peer(&mut self, from: NodeId, message: PeerMessage, outbox: &mut Outbox) {

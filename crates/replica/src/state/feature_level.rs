@@ -6,8 +6,8 @@
 //! proposes when all members are connected to it and have said in the handshake that they support
 //! more. It never falls: a release that does not support it cannot read the log, and says so.
 //! A member that has never joined holds the level for a few seconds only.
-//! While a member has `--hold-upgrade`, a level above 1 rises beyond that of the previous release only
-//! on an operator's request.
+//! While a member has `--hold-upgrade` or is [unprotected](crate::Ailment::Unprotected), a level above 1
+//! rises beyond that of the previous release only on an operator's request.
 //!
 //! | level | since then the log may hold |
 //! |--:|---|

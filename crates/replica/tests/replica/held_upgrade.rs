@@ -1,8 +1,8 @@
-//! With `--hold-upgrade` at any member, the feature level rises beyond that of the previous
-//! release only on request.
+//! With `--hold-upgrade` at any member, or with an unprotected member, the feature level rises
+//! beyond that of the previous release only on request.
 
 use raft::NodeId;
-use replica::{FeatureLevel, Input, Reply, UpgradeStage};
+use replica::{Declared, FeatureLevel, Input, Reply, UpgradeStage};
 
 use crate::cluster::{Cluster, id};
 
@@ -122,5 +122,35 @@ fn level_rises_once_no_member_has_the_flag() {
     let mut cluster = held(7, id(1));
     cluster.holders.clear();
     restart(&mut cluster, id(1));
+    assert_stage(&cluster, FeatureLevel::LATEST, UpgradeStage::Finished);
+}
+
+fn root_password() -> Vec<Input> {
+    vec![Input::Declared(Declared { has_root_password: true, ..Declared::default() })]
+}
+
+#[test]
+fn unprotected_member_holds_the_upgrade_from_its_handshake_on() {
+    for member in [1, 2, 3].map(id) {
+        let mut cluster = held(7, member);
+        stop(&mut cluster, member);
+        cluster.elect();
+        cluster.holders.clear();
+        cluster.start(member);
+        cluster.round(member, root_password());
+        cluster.connect_all();
+        cluster.tick(100);
+        assert_stage(&cluster, OLD, UpgradeStage::Held);
+        restart(&mut cluster, member);
+        assert_stage(&cluster, FeatureLevel::LATEST, UpgradeStage::Finished);
+    }
+}
+
+#[test]
+fn new_cluster_of_unprotected_members_starts_at_the_latest_level() {
+    let mut cluster = Cluster::new(3, 7);
+    cluster.alive().into_iter().for_each(|at| cluster.round(at, root_password()));
+    cluster.elect();
+    cluster.connect_all();
     assert_stage(&cluster, FeatureLevel::LATEST, UpgradeStage::Finished);
 }

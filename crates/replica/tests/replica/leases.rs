@@ -4,7 +4,8 @@ use bytes::Bytes;
 use proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, PutRequest};
 use raft::{Body, Index, Message, NodeId};
 use replica::{
-    FeatureLevel, Input, LeaseQuery, PeerMessage, Proposal, Renew, Reply, RequestId, RequestKind,
+    Declared, FeatureLevel, Input, LeaseQuery, PeerMessage, Proposal, Renew, Reply, RequestId,
+    RequestKind,
 };
 use store::LeaseId;
 
@@ -621,4 +622,40 @@ fn expiry_that_the_next_leader_commits_is_reported_by_its_proposer() {
         let reported = cluster.life(member).replica.last_expired().count();
         assert_eq!(reported, usize::from(member == old));
     }
+}
+
+fn set_root_password(cluster: &mut Cluster, at: NodeId, has_root_password: bool) {
+    cluster.round(at, vec![Input::Declared(Declared { has_root_password, ..Declared::default() })]);
+}
+
+#[test]
+fn lease_keeps_its_time_while_all_reachable_members_are_unprotected() {
+    for (size, is_one_down) in [(1, false), (3, false), (3, true)] {
+        let (mut cluster, leader) = with_lease(size, 1);
+        cluster.tick(20);
+        if is_one_down {
+            let down = cluster.follower();
+            cluster.crash(down, || true);
+            for peer in cluster.alive() {
+                cluster.round(peer, vec![Input::Disconnected(down)]);
+            }
+        }
+        cluster.alive().into_iter().for_each(|at| set_root_password(&mut cluster, at, true));
+        cluster.tick(3 * TTL_TICKS);
+        // One member that serves clients is enough, also if the leader serves none.
+        let open = if size == 1 { leader } else { cluster.follower() };
+        set_root_password(&mut cluster, open, false);
+        assert_lived(ticks_until_gone(&mut cluster, leader), TTL_TICKS - 21);
+    }
+}
+
+#[test]
+fn new_leader_does_not_count_the_time_in_which_all_members_were_unprotected() {
+    let (mut cluster, leader) = with_lease(3, 1);
+    cluster.alive().into_iter().for_each(|at| set_root_password(&mut cluster, at, true));
+    cluster.tick(3 * TTL_TICKS);
+    cluster.crash(leader, || true);
+    let leader = cluster.elect();
+    cluster.tick(3 * TTL_TICKS);
+    assert!(remaining(&mut cluster, leader).is_some_and(|millis| millis > 4000));
 }
