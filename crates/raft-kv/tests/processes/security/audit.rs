@@ -77,6 +77,28 @@ fn writes_administration_and_denials_are_recorded_without_secrets() {
 }
 
 #[test]
+fn failed_login_of_an_unknown_user_is_logged_without_the_text_after_a_colon() {
+    block_on(async {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("audit");
+        let cluster = teams::start(&[&format!("--audit-log={}", path.display())]).await;
+        let member = &cluster.members[0];
+        let mut http = Http::new(&member.endpoint());
+        as_root(&cluster, "user add team:known --new-user-password=right").await;
+        for (name, logged) in
+            [("stranger:secret-1:secret-2", "stranger"), ("team:known", "team:known")]
+        {
+            let login = json!({"name": name, "password": "wrong"});
+            assert_eq!(http.post("/v3/auth/authenticate", login).0, 400);
+            member.says(&format!("wrong name or password name=\"{logged}\""), 0).await;
+            records_until(&path, &format!(r#""name":"{logged}","result":"InvalidArgument""#)).await;
+        }
+        let all = fs::read_to_string(&path).unwrap() + &member.log();
+        assert!(!all.contains("secret-"), "{all}");
+    });
+}
+
+#[test]
 fn records_name_the_keys_that_were_really_changed() {
     block_on(async {
         let folder = tempfile::tempdir().unwrap();

@@ -12,7 +12,7 @@ use crate::net::budget::account::Account;
 use crate::node::client;
 use crate::node::handle::MemberHandle;
 use crate::rpc::auth::simple_token::SimpleToken;
-use crate::rpc::call::audit::Kind;
+use crate::rpc::call::audit::{Kind, OF_TASK, without_password};
 use crate::rpc::call::{Call, Caller, Client, status};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -38,7 +38,7 @@ pub const RPCS: &[Rpc] = &[
         call.respond_in_task(message, |request| Served::new(it, by).login(request, account));
     })
     .scope(Scope::Login)
-    .about(Kind::Administration, audit_subjects::user),
+    .about(Kind::Administration, audit_subjects::login),
     Rpc::unary("AuthStatus", Rule::Open, &["auth/status"], |it, by, message, call| {
         serve(it, by, message, call, Served::status);
     }),
@@ -165,7 +165,13 @@ impl Served {
         if result.is_ok() {
             account.note_login(&request.name);
         }
-        let name = &request.name[..request.name.floor_char_boundary(RECORDED_KEY_BYTES)];
+        let is_known =
+            self.service.published.load().cluster.auth.user(request.name.as_bytes()).is_some();
+        if is_known && let Ok(Some(audited)) = OF_TASK.try_with(Option::clone) {
+            _ = audited.known_user.set(());
+        }
+        let name = if is_known { &request.name } else { without_password(&request.name) };
+        let name = &name[..name.floor_char_boundary(RECORDED_KEY_BYTES)];
         let wrong = [status::authentication_failed(), no_password_user()];
         if result
             .as_ref()

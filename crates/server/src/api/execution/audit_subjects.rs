@@ -115,6 +115,10 @@ pub fn leader_key(request: Bytes, subject: &mut Subject) {
     add_key(subject, "leader", leader.key);
 }
 
+pub fn login(request: Bytes, subject: &mut Subject) {
+    subject.login = Some(read::<pb::AuthenticateRequest>(request).name);
+}
+
 pub fn user(request: Bytes, subject: &mut Subject) {
     subject.details.push(("name", first(request)));
 }

@@ -49,6 +49,14 @@ pub struct Subject {
     pub details: Vec<(&'static str, Bytes)>,
     /// The keys of the puts with `ignore_value`. They count for rates, and are not recorded apart.
     pub kept_values: Vec<Bytes>,
+    /// The name that a login claims. See [`without_password`].
+    pub login: Option<String>,
+}
+
+/// Cuts the name of an unknown user at its first colon. A client that has both `NAME:PASSWORD` and
+/// a separate password sends the former as the name.
+pub fn without_password(name: &str) -> &str {
+    name.split_once(':').map_or(name, |(name, _)| name)
 }
 
 /// The parts of a call's record that become known while it runs.
@@ -58,6 +66,8 @@ pub struct Audited {
     pub(super) revision: OnceLock<i64>,
     /// The id of the lease that the call grants.
     pub(super) lease: OnceLock<i64>,
+    /// Set if the call is a login of a user that exists.
+    pub known_user: OnceLock<()>,
     /// Present once a write of keys was applied. Locked for one write, or to take it.
     effects: Mutex<Option<Effects>>,
 }

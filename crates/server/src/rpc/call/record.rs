@@ -4,7 +4,7 @@
 use crate::base::limits::RECORDED_KEY_BYTES;
 use crate::base::metrics::{Metrics, RpcMetrics, RpcType};
 use crate::net::budget::account::Priority;
-use crate::rpc::call::audit::{AuditLog, Audited, Kind, Subject};
+use crate::rpc::call::audit::{AuditLog, Audited, Kind, Subject, without_password};
 use crate::rpc::call::caller::{Caller, Client};
 use crate::rpc::call::load::LoadCounter;
 use crate::rpc::call::slow::{Parts, SlowRequests, Stage};
@@ -241,6 +241,11 @@ impl Origin {
             subject
                 .details
                 .extend(audited.lease.get().map(|id| ("lease", format!("{id:x}").into())));
+            if let Some(name) = &subject.login {
+                let is_known = result.is_ok() || audited.known_user.get().is_some();
+                let name = if is_known { name } else { without_password(name) };
+                subject.details.push(("name", name.to_owned().into()));
+            }
             if log.covers(subject.kind, result) {
                 let outcome = (audited.revision.get().copied(), audited.take_effects());
                 log.record(self, &subject, outcome, result);
