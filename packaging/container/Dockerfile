@@ -30,5 +30,6 @@ COPY --from=build --chown=65532:65532 /image/var/etcd /var/lib/raft-kv
 COPY --from=build --chown=65532:65532 /image/var/etcd /var/lib/etcd
 USER 65532:65532
 VOLUME /var/lib/raft-kv
-# With TLS or authentication, the check takes its settings from the ETCDCTL_* variables.
-HEALTHCHECK --interval=10s --timeout=10s --start-period=5m CMD ["raft-kv", "endpoint", "health"]
+# The check takes its settings from the ETCDCTL_* variables. If those have no credentials, the entry
+# point adds the member's root password.
+HEALTHCHECK --interval=10s --timeout=10s --start-period=5m CMD ["raft-kv-entrypoint", "endpoint", "health"]

@@ -94,10 +94,11 @@ class Image:
         """Runs a member from its first passed health check to a clean exit at SIGTERM."""
         log = self.folder / "member.log"
         process = spawn(log, *self.command(arguments, options))
+        variables = ("--env=ETCDCTL_", "--env=ETCD_ROOT_PASSWORD=")
 
         def has_started() -> bool:
             assert process.poll() is None, f"the member exited: {log.read_text()[-500:]}"
-            return self.is_healthy([it for it in options if it.startswith("--env=ETCDCTL_")])
+            return self.is_healthy([it for it in options if it.startswith(variables)])
 
         wait_until(f"  {arguments or 'the default command'} is healthy", has_started)
         yield

@@ -42,6 +42,9 @@ def default_command_needs_protection(image: Image) -> None:
         put = "--endpoints=127.0.0.2:2379 put greeting hello"
         require_refusal(image.command(put), "user name is empty")
         run(*image.command(put, login))
+    # The health check logs in with the member's password, and no other command does.
+    with image.member("", volume, login[0]):
+        require_refusal(image.command(put, login[:1]), "user name is empty")
 
 
 def defaults_are_those_of_the_manual(image: Image) -> None:

@@ -29,11 +29,24 @@ pub fn run(words: Vec<OsString>) -> ExitCode {
         None => Ok(words),
     });
     match checked {
-        Ok(words) => execute(&words, Variables::new()),
+        Ok(words) => execute(&words, health_check_login(&words, &variables)),
         Err(why) => {
             cli::print_error(format_args!("{NAME}: {why}"));
             ExitCode::from(2)
         }
+    }
+}
+
+/// Returns root's login for the image's health check, unless the container has other credentials
+/// for clients. No other command gets it.
+fn health_check_login(words: &[OsString], variables: &Variables) -> Variables {
+    let credentials =
+        ["ETCDCTL_USER", "ETCDCTL_PASSWORD", "ETCDCTL_CERT", "ETCDCTL_AUTH_JWT_TOKEN"];
+    let has_credentials = credentials.iter().any(|it| variables.contains_key(*it));
+    if words == ["raft-kv", "endpoint", "health"] && !has_credentials {
+        bitnami::root_login(variables)
+    } else {
+        Variables::new()
     }
 }
 
@@ -113,10 +126,12 @@ fn client_urls(given: &Flags, may_be_open: bool) -> Result<Vec<String>, String> 
     let has_password = (has("root-password") || has("root-password-file")) && !has("follow");
     if !(listen.is_some() || has_password || has("trusted-ca-file") || may_be_open) {
         return Err("this image would serve every client on all addresses; set one of these:
-  ETCD_ROOT_PASSWORD=PASSWORD     clients log in; not for a standby
+  ETCD_ROOT_PASSWORD=PASSWORD     clients log in; for a new volume, and not for a standby
   ETCD_TRUSTED_CA_FILE=FILE       clients need a certificate; with ETCD_CERT_FILE and ETCD_KEY_FILE
   ETCD_LISTEN_CLIENT_URLS=URLS    it listens only there, as etcd does on http://localhost:2379
-  ALLOW_NONE_AUTHENTICATION=yes   it listens on all addresses without any of those"
+  ALLOW_NONE_AUTHENTICATION=yes   it listens on all addresses without any of those
+With a password, existing data serves no client until authentication is on: run `raft-kv user add root`
+with that password, and then `raft-kv auth enable`."
             .to_owned());
     }
     let has_tls = has("cert-file") || has("trusted-ca-file") || given.is_on("auto-tls");

@@ -88,22 +88,30 @@ pub fn check_health() -> ExitCode {
 /// Translates a member's variables into those of a client. Flags would show the password to `ps`.
 fn client_variables(member: &Variables) -> Variables {
     let get = |name: &str| member.get(name).cloned();
-    let first =
-        |text: String, end| text.split(end).next().map(|it| it.trim_end_matches('\r').into());
-    let in_file = get("ETCD_ROOT_PASSWORD_FILE").and_then(|it| text_files::read(it.as_ref()).ok());
-    let password = in_file.and_then(|it| first(it, '\n')).or(get("ETCD_ROOT_PASSWORD"));
     let has_unknown_issuer = is_yes(member, "ETCD_AUTO_TLS") == Some(true)
         || (get("ETCD_CERT_FILE").is_some() && get("ETCD_TRUSTED_CA_FILE").is_none());
     let client = [
-        ("ETCDCTL_ENDPOINTS", get("ETCD_ADVERTISE_CLIENT_URLS").and_then(|it| first(it, ','))),
-        ("ETCDCTL_USER", password.as_ref().map(|_| "root".to_owned())),
-        ("ETCDCTL_PASSWORD", password),
+        ("ETCDCTL_ENDPOINTS", get("ETCD_ADVERTISE_CLIENT_URLS").and_then(|it| first(&it, ','))),
         ("ETCDCTL_CERT", get("ETCD_CERT_FILE")),
         ("ETCDCTL_KEY", get("ETCD_KEY_FILE")),
         ("ETCDCTL_CACERT", get("ETCD_TRUSTED_CA_FILE")),
         ("ETCDCTL_INSECURE_SKIP_TLS_VERIFY", has_unknown_issuer.then(|| "true".to_owned())),
     ];
-    client.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+    let client = client.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
+    client.chain(root_login(member)).collect()
+}
+
+/// Returns the variables with which a client logs in as root, if the member's have the password.
+pub(super) fn root_login(member: &Variables) -> Variables {
+    let get = |name: &str| member.get(name).cloned();
+    let in_file = get("ETCD_ROOT_PASSWORD_FILE").and_then(|it| text_files::read(it.as_ref()).ok());
+    let password = in_file.and_then(|it| first(&it, '\n')).or(get("ETCD_ROOT_PASSWORD"));
+    let login = password.map(|it| [("ETCDCTL_USER", "root".to_owned()), ("ETCDCTL_PASSWORD", it)]);
+    login.into_iter().flatten().map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+fn first(text: &str, end: char) -> Option<String> {
+    text.split(end).next().map(|it| it.trim_end_matches('\r').into())
 }
 
 #[cfg(test)]
