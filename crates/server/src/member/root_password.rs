@@ -4,6 +4,8 @@
 //! interrupted before the change is committed does not leave the cluster open. Later starts change
 //! nothing, because that would lock out the clients of a working cluster.
 
+use crate::base::limits::JOIN_WARNING_INTERVAL;
+use crate::base::os::service_manager;
 use crate::datadir::layout::DataDir;
 use crate::datadir::text_files::{UNPROTECTED, set_unprotected};
 use crate::member::start_error::StartError;
@@ -50,6 +52,20 @@ pub(super) async fn apply(service: &MemberHandle, pending: Option<String>) {
     if let Err(error) = set_unprotected(&service.setup.dir.files, false) {
         warn!(%error, "cannot remove the file {UNPROTECTED}");
     }
+}
+
+/// Waits while the member is unprotected, and shows the remedy as the status of its service.
+pub(super) async fn wait_for_remedy(service: &MemberHandle) {
+    if !service.is_unprotected(&service.published.load()) {
+        return;
+    }
+    service_manager::notify(&format!("STATUS={}", proto::texts::UNPROTECTED));
+    // The remedy needs a running member, so a unit's start timeout must not end it.
+    service_manager::extend_start();
+    while tokio::time::timeout(JOIN_WARNING_INTERVAL, service.until_protected()).await.is_err() {
+        service_manager::extend_start();
+    }
+    service_manager::notify("STATUS=");
 }
 
 /// Proposes each step. Other founders do the same, so a step may be refused as done.

@@ -105,8 +105,7 @@ fn serve(name: ServerName, planned: Planned, build: Build) -> Result<(), StartEr
     let halt = Halt::new(move |exit| end(&exit, &|| *is_stopping.borrow()));
     let running = planned.start(build, halt.clone(), &|| *stopped.borrow());
     let served = running.map(|running| {
-        name.announce(&running.service.config);
-        service_manager::notify("READY=1");
+        running.announce_ready(name);
         let member = running.run_until(async move {
             let _ = stopped.wait_for(|stopped| *stopped).await;
         });

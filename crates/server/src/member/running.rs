@@ -11,6 +11,7 @@ use crate::base::version::{API_VERSION, VERSION};
 use crate::member::last_check::check_and_repair;
 use crate::member::periodic_tasks::{self, never_joined};
 use crate::member::root_password;
+use crate::member::server_name::ServerName;
 use crate::member::start_error::StartError;
 use crate::net::connections::accept::LimitedListener;
 use crate::net::connections::listeners::Port;
@@ -245,23 +246,35 @@ impl Running {
     }
 
     /// Has clients served from now on.
-    pub(super) fn announce_ready(&self) {
+    pub(super) fn set_ready(&self) {
         self.service.lifecycle.set_ready();
         periodic_tasks::start_when_ready(self.control.handle(), &self.service);
-        let urls: Vec<String> =
-            self.service.config.listen_client_urls.iter().map(Url::to_string).collect();
-        let config = &self.service.config;
-        let console = config.advertise_client_urls.iter().find(|url| url.socket_path().is_none());
-        let console = console.filter(|_| config.http.has_console).map(|url| format!("{url}/ui/"));
-        info!(
-            name = self.service.config.name,
-            urls = urls.join(","),
-            console = console.as_deref(),
-            version = VERSION,
-            commit = self.service.setup.build.commit(),
-            api = API_VERSION,
-            "ready to serve client requests"
-        );
+    }
+
+    /// Announces readiness in the log and to the service manager, once the member is protected. A
+    /// rolling restart that waits for either therefore stops at the first unprotected member.
+    pub(super) fn announce_ready(&self, name: ServerName) {
+        let service = Arc::clone(&self.service);
+        tasks::spawn_on(self.control.handle(), async move {
+            root_password::wait_for_remedy(&service).await;
+            let config = &service.config;
+            let urls: Vec<String> = config.listen_client_urls.iter().map(Url::to_string).collect();
+            let console =
+                config.advertise_client_urls.iter().find(|url| url.socket_path().is_none());
+            let console =
+                console.filter(|_| config.http.has_console).map(|url| format!("{url}/ui/"));
+            info!(
+                name = config.name,
+                urls = urls.join(","),
+                console = console.as_deref(),
+                version = VERSION,
+                commit = service.setup.build.commit(),
+                api = API_VERSION,
+                "ready to serve client requests"
+            );
+            name.announce(config);
+            service_manager::notify("READY=1");
+        });
     }
 
     /// Returns this member's id.

@@ -147,6 +147,6 @@ fn wait_until_ready(
         return Err(if *is_removed.borrow() { removed } else { StartError::Cancelled });
     }
     backup_key::note_no_archive(&running.service);
-    running.announce_ready();
+    running.set_ready();
     Ok(running)
 }

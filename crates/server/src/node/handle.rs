@@ -135,6 +135,11 @@ impl MemberHandle {
         self.lacks_authentication(state) && self.mode(state) == Mode::Primary
     }
 
+    /// Waits until this member is not [unprotected](MemberHandle::is_unprotected).
+    pub async fn until_protected(&self) {
+        let _ = self.standby.continuity().wait_for(|it| !it.is_unprotected).await;
+    }
+
     /// Fails if this member cannot serve its clients although it is healthy.
     ///
     /// # Errors

@@ -1,8 +1,13 @@
 //! `--root-password`, which protects a cluster from its first client on.
 
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::os::unix::net::UnixDatagram;
+use std::process::Output;
+
 use crate::support::block_on;
-use crate::support::cluster::{Cluster, Kind, Member, connect};
-use crate::support::command::{Run as _, raft_kv};
+use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, connect};
+use crate::support::command::{BINARY, Run as _, assert_prints, isolated, raft_kv};
 use crate::support::http1::Http;
 use crate::support::members::{is_refused, run, succeeds, with_key};
 use crate::support::store::{Watch, until};
@@ -120,11 +125,8 @@ async fn assert_refuses(member: &Member) {
 fn member_of_an_open_cluster_serves_only_the_remedy_and_only_with_its_password() {
     block_on(async {
         let mut cluster = with_key(3).await;
-        cluster.members[0].terminate();
-        cluster.members[0].flags.extend(FLAGS.map(str::to_owned));
-        cluster.members[0].start();
+        make_unprotected(&mut cluster).await;
         let [member, other, _] = &cluster.members[..] else { unreachable!() };
-        member.says("To stay open, restart the member without the setting", 0).await;
         assert_refuses(member).await;
         // The others stay open, and a rolling restart stops here.
         succeeds(&cluster, "put key value");
@@ -191,5 +193,104 @@ fn promotion_without_an_open_source_warns_that_the_member_serves_no_client() {
             assert_warns(&succeeds(&standby, &format!("follow promote --source-lost {flag}")));
         }
         assert_refuses(&standby.members[0]).await;
+    });
+}
+
+/// Restarts the first member of an open cluster with the setting, and waits until it refuses clients.
+async fn make_unprotected(cluster: &mut Cluster) -> &Member {
+    let member = &mut cluster.members[0];
+    member.terminate();
+    member.flags.extend(FLAGS.map(str::to_owned));
+    member.start();
+    member.says("To stay open, restart the member without the setting", 0).await;
+    member
+}
+
+/// Runs the binary under another name, with these variables.
+fn run_as(member: &Member, name: &str, words: &str, variables: &[(&str, &str)]) -> Output {
+    let link = member.folder.join(name);
+    let _ = std::os::unix::fs::symlink(BINARY, &link);
+    let mut command = isolated(link);
+    command.env("ETCDCTL_ENDPOINTS", member.endpoint()).envs(variables.iter().copied());
+    command.words(words).run()
+}
+
+/// Opens an HTTP/2 connection that makes no call, as clientv3 does until the server's first frame.
+fn connect_without_call(member: &Member) -> TcpStream {
+    let mut socket = TcpStream::connect(member.endpoint()).unwrap();
+    socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").unwrap();
+    socket.set_read_timeout(Some(START_LIMIT)).unwrap();
+    socket
+}
+
+#[test]
+fn unprotected_member_withholds_its_first_frame_unless_it_is_alone() {
+    block_on(async {
+        for size in [1, 3] {
+            let mut cluster = with_key(size).await;
+            let member = make_unprotected(&mut cluster).await;
+            let mut socket = connect_without_call(member);
+            assert_prints(&run_as(member, "etcdctl", "get key", &[]), false, &[REFUSAL]);
+            assert_prints(&run_as(member, "etcdctl", "user add root:secret", &[]), true, &[]);
+            if size > 1 {
+                // The member has served two later connections meanwhile.
+                socket.set_nonblocking(true).unwrap();
+                assert_eq!(
+                    socket.read(&mut [0]).unwrap_err().kind(),
+                    std::io::ErrorKind::WouldBlock
+                );
+                socket.set_nonblocking(false).unwrap();
+                assert_prints(&run_as(member, "etcdctl", "auth enable", &[]), true, &[]);
+            }
+            socket.read_exact(&mut [0]).unwrap();
+        }
+    });
+}
+
+#[test]
+fn unprotected_member_announces_readiness_only_after_the_remedy() {
+    block_on(async {
+        let mut cluster = with_key(1).await;
+        let path = cluster.folder().join("notify");
+        let socket = UnixDatagram::bind(&path).unwrap();
+        socket.set_read_timeout(Some(START_LIMIT)).unwrap();
+        let next = || {
+            let mut buffer = [0; 512];
+            let len = socket.recv(&mut buffer).unwrap();
+            String::from_utf8(buffer[..len].to_vec()).unwrap()
+        };
+        let extends = |state: &String| state.starts_with("EXTEND_TIMEOUT_USEC=");
+        let next_state = || std::iter::repeat_with(next).find(|it| !extends(it)).unwrap();
+        cluster.members[0].says(READY, 0).await;
+        cluster.members[0].wrapper =
+            vec!["env".into(), format!("NOTIFY_SOCKET={}", path.display())];
+        let member = make_unprotected(&mut cluster).await;
+        assert_warns(&next_state());
+        assert!(extends(&next()));
+        assert_eq!(member.log().matches(READY).count(), 1);
+
+        let logged = member.log().len();
+        at(member, "user add root:secret").unwrap();
+        at(member, "auth enable").unwrap();
+        assert_eq!([next_state(), next_state()], ["STATUS=", "READY=1"]);
+        member.says(READY, logged).await;
+    });
+}
+
+#[test]
+fn entry_point_logs_in_with_the_root_password_only_for_the_health_check() {
+    block_on(async {
+        let mut cluster = Cluster::new(Kind::RaftKv, 1, &FLAGS);
+        cluster.members[0].start();
+        assert_protected(&cluster).await;
+        let run = |words, variables: &[_]| {
+            run_as(&cluster.members[0], "raft-kv-entrypoint", words, variables)
+        };
+        let password = [("ETCD_ROOT_PASSWORD", "secret")];
+        assert_prints(&run("endpoint health", &password), true, &[]);
+        assert_prints(&run("get key", &password), false, &["user name is empty"]);
+        let changed = [("ETCD_ROOT_PASSWORD", "former"), ("ETCDCTL_USER", "root:secret")];
+        assert_prints(&run("endpoint health", &changed), true, &[]);
+        assert_prints(&run("", &[]), false, &["for a new volume", "raft-kv auth enable"]);
     });
 }

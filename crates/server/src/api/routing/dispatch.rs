@@ -17,7 +17,6 @@ use crate::net::connections::security::{Incoming, Security};
 use crate::net::connections::socket::{DetachedSocket, Socket};
 use crate::net::tls::Protocols;
 use crate::node::handle::MemberHandle;
-use crate::node::lifecycle::Lifecycle;
 use crate::node::peers::OtherCalls;
 use crate::node::peers::member_key::UNPROVED;
 use crate::node::peers::pieces::{FETCH_PIECES, PieceServer};
@@ -201,7 +200,7 @@ async fn connection(
         }
         Err(_) => return debug!("closing a client connection that sent nothing"),
     };
-    if is_http2 && !is_to_be_served(&service.lifecycle, &mut socket, stop.clone()).await {
+    if is_http2 && !is_to_be_served(service, &mut socket, stop.clone()).await {
         return;
     }
     let (limits, is_distrusted) = (connection_limits(service), AtomicBool::new(false));
@@ -232,18 +231,26 @@ async fn connection(
     }
 }
 
-/// Waits until the member is ready, or the client makes a call. Returns false if the connection or the member ends before.
+/// Waits until the member is ready and protected, or the client makes a call. Returns false if the
+/// connection or the member ends before.
 ///
 /// A client that balances, as etcd's own does, waits for the server's first frame and uses its other endpoints meanwhile.
 /// Once it has that frame it sends its share of the writes here, and does not repeat those that are refused.
 async fn is_to_be_served(
-    lifecycle: &Lifecycle,
+    service: &MemberHandle,
     socket: &mut Coalescing<Socket>,
     mut stop: watch::Receiver<bool>,
 ) -> bool {
+    let serves = async {
+        service.lifecycle.until_ready().await;
+        // The client of a sole member has no other endpoint, and needs the refusal with its remedy.
+        if service.published.load().known_members.all.len() > 1 {
+            service.until_protected().await;
+        }
+    };
     tokio::select! {
         biased;
-        _ = lifecycle.until_ready() => true,
+        () = serves => true,
         begun = http2::begins_request(socket) => begun.is_ok(),
         _ = stop.wait_for(|stop| *stop) => false,
     }
