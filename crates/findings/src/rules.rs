@@ -252,16 +252,17 @@ impl Findings {
         if survey.members.iter().any(|it| it.part.following.is_none()) {
             return;
         }
+        // Without a report, the silence counts only from a member's start, and may be much longer.
         for standby in survey
             .standbys()
             .iter()
-            .filter(|it| it.silent_milliseconds > FOLLOW_LAG_MILLISECONDS_MAX)
+            .filter(|it| !it.has_reported || it.silent_milliseconds > FOLLOW_LAG_MILLISECONDS_MAX)
         {
             let urls = Some(standby.client_urls.join(",")).filter(|it| !it.is_empty());
             // After a restore, the id may be a placeholder.
             let name =
                 urls.as_ref().map_or(format!("{:x}", standby.cluster_id), |it| format!("at {it}"));
-            let cause = format!("the standby {name} has not followed for over a minute");
+            let cause = format!("the members have no recent report from the standby {name}");
             let remedy = format!(
                 "Run `raft-kv follow status` there. If it is gone for good, run `raft-kv follow stop {}` here",
                 quoting::shell_word(urls.as_deref().unwrap_or("URLS"))

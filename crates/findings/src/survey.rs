@@ -35,7 +35,7 @@ impl Survey {
     pub fn standbys(&self) -> Vec<&proto::follow::Standby> {
         let statuses = self.members.iter().filter_map(|it| it.part.following.as_ref());
         let mut all = Vec::from_iter(statuses.flat_map(|it| &it.standbys));
-        all.sort_by_key(|it| (it.cluster_id, it.silent_milliseconds));
+        all.sort_by_key(|it| (it.cluster_id, !it.has_reported, it.silent_milliseconds));
         all.dedup_by_key(|it| it.cluster_id);
         all
     }

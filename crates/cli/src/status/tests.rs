@@ -10,7 +10,7 @@ use super::output::as_text;
 
 /// Checks the kinds of the problems after a change to a healthy cluster, and returns the screen.
 #[track_caller]
-fn assert_finds(kinds: &[&str], change: fn(&mut Survey)) -> String {
+fn assert_finds(kinds: &[&str], change: impl FnOnce(&mut Survey)) -> String {
     let mut survey = Survey { feature_level: 18, ..Survey::default() };
     (survey.health.member_id, survey.health.leader) = (1, 1);
     for id in 1..=3 {
@@ -59,9 +59,24 @@ fn standby_is_a_problem_once_no_member_has_had_its_report_for_a_minute() {
     assert!(screen.contains("a primary; the standby b0 last reported 60 s ago"), "{screen}");
     let screen =
         assert_finds(&["standby_silent"], |it| list_standby(it, &[900_000, 60_001, 900_000]));
-    assert!(screen.contains("the standby at http://b1 has not followed"), "{screen}");
+    assert!(screen.contains("no recent report from the standby at http://b1"), "{screen}");
     assert!(screen.contains("follow stop http://b1"), "{screen}");
     assert_finds(&[], |it| list_standby(it, &[900_000, 900_000]));
+}
+
+#[test]
+fn restart_of_a_member_neither_hides_a_silent_standby_nor_reports_a_following_one() {
+    for (problems, silence, restarted) in
+        [(&["standby_silent"][..], 900_000, 1), (&["standby_silent"], 0, 3), (&[], 3000, 2)]
+    {
+        assert_finds(problems, |it| {
+            list_standby(it, &[silence; 3]);
+            for status in it.members[..restarted].iter_mut().flat_map(|it| &mut it.part.following) {
+                let standby = &mut status.standbys[0];
+                (standby.silent_milliseconds, standby.has_reported) = (2000, false);
+            }
+        });
+    }
 }
 
 #[test]

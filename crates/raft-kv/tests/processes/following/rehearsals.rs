@@ -45,7 +45,7 @@ async fn assert_both_serve(production: &Site, other: &Site) {
 fn detached_copy_accepts_writes_beside_its_source_until_one_command_attaches_it() {
     block_on(async {
         let (production, copy) = drilled_pair().await;
-        until("it is listed", async || production.succeeds("status").await.contains("the standby"))
+        until("it is listed", async || production.status().await["standby_urls"][0].is_string())
             .await;
         assert_prints(&production.run("follow withdraw --yes").await, false, &["is its standby"]);
         assert_prints(&copy.run(FAIL_OVER).await, false, &["follow detach"]);
@@ -61,7 +61,7 @@ fn detached_copy_accepts_writes_beside_its_source_until_one_command_attaches_it(
         }
         assert!(of_copy["state"] == "detached" && of_copy["generation"] == before["generation"]);
         assert_ne!(of_copy["history"], before["history"]);
-        assert!(!production.succeeds("status").await.contains("the standby"));
+        assert!(after["standby_urls"][0].is_string(), "{after}");
 
         copy.succeeds("del key-a").await;
         assert_both_serve(&production, &copy).await;
@@ -294,7 +294,7 @@ fn primary_that_is_restored_from_its_archive_still_lists_its_standby() {
         std::fs::remove_dir_all(member.data_dir()).unwrap();
         assert_prints(&archive.restore(member, "").await, true, &["Restored"]);
         primary.start();
-        assert!(primary.succeeds("status").await.contains("has not reported for"));
+        assert_prints(&primary.run("status").await, false, &["no recent report"]);
     });
 }
 
@@ -303,7 +303,7 @@ fn primary_lists_its_standby_after_a_restart_until_an_operator_forgets_it() {
     block_on(async {
         let (mut primary, _standby, url) = killed_pair().await;
         primary.start();
-        assert!(primary.succeeds("status").await.contains("has not reported for"));
+        assert_prints(&primary.run("status").await, false, &["no recent report"]);
         assert_prints(
             &primary.run("follow stop https://other:1").await,
             false,
