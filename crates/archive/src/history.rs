@@ -25,6 +25,8 @@ const RESERVED_BYTES_MAX: u64 = 16 << 20;
 const UPLOAD_BYTES_PER_SECOND_MIN: usize = 32 << 10;
 /// The age at which the temporary file of an upload must be that of a killed member.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
+/// The time for a look at an archive that the caller can do without.
+const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Objects of this length are decoded in another thread, so that a restore can replay meanwhile.
 const LONG_OBJECT_BYTES: usize = 256 << 10;
 /// Maximum number of objects in a member's listing, which takes up to 56 bytes for each.
@@ -125,6 +127,36 @@ impl Archive {
             names.filter(|name| cluster_of(name).is_some()).map(str::to_owned).collect();
         names.sort_unstable();
         Ok(names)
+    }
+
+    /// Returns the highest revision of any history.
+    ///
+    /// # Errors
+    /// When the archive cannot be listed.
+    pub async fn highest_revision(&self) -> io::Result<i64> {
+        let mut highest = 0;
+        for name in self.histories().await? {
+            highest = highest.max(self.history(&name).highest_revision().await?.0);
+        }
+        Ok(highest)
+    }
+
+    /// Opens an archive and returns its highest revision, for a caller that can do without it.
+    /// `report` is that of [`Archive::with_retries`].
+    ///
+    /// # Errors
+    /// When the archive cannot be listed in time.
+    pub async fn highest_revision_at(
+        location: Location,
+        report: fn(&io::Error),
+    ) -> io::Result<i64> {
+        let highest = async {
+            // Opening blocks on a dead mount.
+            let archive = tasks::spawn_blocking(move || Archive::open(&location)).await??;
+            archive.with_retries(report).highest_revision().await
+        };
+        let highest = tokio::time::timeout(OPTIONAL_TIMEOUT, highest).await;
+        highest.map_err(|_| io::Error::other("the archive does not respond"))?
     }
 
     /// Lists the archive, and writes and removes an empty object outside of all histories.

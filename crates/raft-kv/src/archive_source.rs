@@ -6,11 +6,8 @@ use replica::Member;
 use std::ffi::OsString;
 use std::io;
 use std::path::Path;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 use store::Revision;
-
-/// The time for a look at an archive that a command can do without.
-const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The flags that name an archive.
 #[derive(Debug, clap::Args)]
@@ -79,12 +76,10 @@ impl ArchiveFlags {
     /// # Errors
     /// When it cannot be listed at once. A restore from a file must not wait for it.
     pub async fn highest_revision(&self) -> Result<i64, String> {
-        if self.url().is_none() {
-            return Ok(0);
-        }
-        let highest =
-            tokio::time::timeout(OPTIONAL_TIMEOUT, async { self.open()?.highest_revision().await });
-        highest.await.map_err(|_| "the archive does not respond".to_owned())?
+        let Some(url) = self.url() else { return Ok(0) };
+        let location = parse_location(&url.to_string_lossy())?;
+        let highest = Archive::highest_revision_at(location.clone(), warn_of_retry).await;
+        highest.map_err(|error| format!("{location}: {error}"))
     }
 
     fn url(&self) -> Option<OsString> {
@@ -107,15 +102,12 @@ impl StateFlags {
 
 impl Source {
     pub fn open(url: &str, key_file: Option<&Path>) -> Result<Source, String> {
-        let location =
-            Location::parse(url).map_err(|why| format!("invalid --backup-url: {why}"))?;
+        let location = parse_location(url)?;
         let keys = key_file.map(Keys::read).transpose()?.unwrap_or_default();
         let archive = Archive::open(&location)
             .map_err(|error| format!("cannot open the archive: {error}; check --backup-url, and that you may read the archive"))?
             .with_keys(keys)
-            .with_retries(|error| {
-                cli::print_error(format_args!("Warning: {error}; retrying for up to 5 minutes."))
-            });
+            .with_retries(warn_of_retry);
         Ok(Source { archive, location, has_key: key_file.is_some() })
     }
 
@@ -165,11 +157,7 @@ impl Source {
 
     /// Returns the highest revision of any history.
     pub async fn highest_revision(&self) -> Result<i64, String> {
-        let mut highest = 0;
-        for history in self.all().await? {
-            highest = highest.max(self.located(history.highest_revision().await)?.0);
-        }
-        Ok(highest)
+        self.located(self.archive.highest_revision().await)
     }
 
     pub fn no_history(&self) -> String {
@@ -266,6 +254,14 @@ impl Source {
         let listed = self.catalogs().await.map_or_else(|error| error, |all| as_text(&all));
         format!("{cause}; choose one with --history:\n{}", listed.trim_end())
     }
+}
+
+fn parse_location(url: &str) -> Result<Location, String> {
+    Location::parse(url).map_err(|why| format!("invalid --backup-url: {why}"))
+}
+
+fn warn_of_retry(error: &io::Error) {
+    cli::print_error(format_args!("Warning: {error}; retrying for up to 5 minutes."));
 }
 
 /// Returns whether a history's data comes from an earlier one. Without identities, equal cluster ids count.

@@ -37,6 +37,7 @@ pub struct Bump {
 impl Bump {
     /// Raises the revision, and compacts there. A standby's revisions are those of its source.
     fn apply(self, state: &mut StateMachine, own: &Member, is_whole: bool) -> io::Result<()> {
+        let is_whole = is_whole && self.used <= state.revision().0;
         let has_voters = state.member_list().present().any(|it| it.id != own.id && !it.is_learner);
         let may_lose = has_voters || self.is_behind || !is_whole;
         let revisions = self.revisions.unwrap_or(SKIPPED_REVISIONS as u64 * u64::from(may_lose));

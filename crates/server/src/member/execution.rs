@@ -208,7 +208,9 @@ impl Execution<'_> {
             return Err(StartError::MayStillRun(why));
         }
         let sockets = self.bind(&cluster)?;
-        new_cluster::follow_flag(&self.lock()?, &mut cluster, &self.addresses)?;
+        let archived = new_cluster::archived_revision(self.config.backup.as_ref());
+        let used = unless_cancelled(archived, self.cancelled)?;
+        new_cluster::follow_flag(&self.lock()?, &mut cluster, &self.addresses, used)?;
         Ok((cluster, sockets))
     }
 

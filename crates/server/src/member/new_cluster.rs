@@ -11,6 +11,8 @@ use crate::member::join;
 use crate::member::start_error::StartError;
 use crate::net::addresses::PeerAddresses;
 use crate::node::peers::probes::{Found, Probe, has_other_timeline, probe_all};
+use crate::settings::backup::BackupConfig;
+use archive::Archive;
 use raft::Term;
 use replica::{Bump, Forced, Report, diagnose};
 use std::os::unix::fs::FileExt as _;
@@ -84,7 +86,8 @@ pub(super) fn first_term() -> Term {
     Term(SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64))
 }
 
-/// Forces a new cluster for `--force-new-cluster`, and records that the flag has acted.
+/// Forces a new cluster for `--force-new-cluster`, and records that the flag has acted. `used` is
+/// the [`archived_revision`].
 ///
 /// # Errors
 /// Those of [`force_new_cluster`], and when corrupt data would be discarded.
@@ -92,6 +95,7 @@ pub(super) fn follow_flag(
     locked: &LockedDisk<FileDisk>,
     cluster: &mut Cluster,
     addresses: &PeerAddresses,
+    used: i64,
 ) -> Result<(), StartError> {
     let data_dir = locked.disk().path();
     let at = StartError::at(data_dir);
@@ -109,12 +113,25 @@ pub(super) fn follow_flag(
     if let Some(warning) = unchecked_members(cluster, addresses) {
         warn!("{warning}");
     }
-    let forced = force_new_cluster(locked, None, &mut drop, cluster, Bump::default(), None)?;
+    let bump = Bump { used, ..Bump::default() };
+    let forced = force_new_cluster(locked, None, &mut drop, cluster, bump, None)?;
     let recorded = text_files::with_reserve(data_dir, || fs::write(data_dir.join(FORCED), ""));
     recorded.and_then(|()| whole_files::sync_directory(data_dir)).map_err(at)?;
     let (revision, kept_revision) = (forced.first.0, forced.kept.0);
     warn!(revision, kept_revision, "forced a new cluster with this member as its only member");
     Ok(())
+}
+
+/// Returns the highest revision in the member's archive. An archive that cannot be listed must not
+/// prevent a recovery, so that is only logged.
+pub(super) async fn archived_revision(backup: Option<&BackupConfig>) -> i64 {
+    let Some(backup) = backup else { return 0 };
+    let report = |error: &io::Error| warn!(%error, "cannot list the archive; retrying");
+    let highest = Archive::highest_revision_at(backup.location.clone(), report).await;
+    highest.unwrap_or_else(|error| {
+        warn!(%error, "cannot compare the revision with the archive's; check that the new revision is above the last one that the cluster has used");
+        0
+    })
 }
 
 /// Returns a warning if other members have no known address, as after the loss of `MEMBERS`.
