@@ -348,7 +348,9 @@ backup_is_restored() {
     raft-kv backup now
     local history
     history="$(raft-kv backup list | sed -n 's/^history \([^,]*\),.*/\1/p' | tail -1)"
+    # The restored cluster expects the lost primary as its standby.
     step restore "s/0\.([123]) (.*) m[123]/0.1\1 \2 m1\1/; s/--to-time [^ ]*/--history $history/
+        /^raft-kv status/i raft-kv follow stop https://10.0.0.1:2379
         /m12.bundle/i needs_operator 'the endpoint https://10.0.0.13:2379'"
     start_writing
 }

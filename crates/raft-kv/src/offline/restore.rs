@@ -46,12 +46,25 @@ pub struct Target {
     /// cluster. The data is then removed, unless --data-dir is given
     #[arg(long, conflicts_with_all = ["name", "initial_cluster", "initial_cluster_token", "initial_advertise_peer_urls"])]
     trial: bool,
-    /// Begin fenced; for `setup install`
-    #[arg(long, hide = true, conflicts_with = "trial")]
-    fenced: bool,
+    #[command(flatten)]
+    setup: SetupFlags,
     /// Whether the revision stays by default, and the two flags for it need each other.
     #[arg(skip)]
     is_of_etcd: bool,
+}
+
+/// The hidden flags with which `setup install` restores.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct SetupFlags {
+    /// The caller tells the operator how the other members join
+    #[arg(long, hide = true)]
+    pub of_setup: bool,
+    /// Begin fenced
+    #[arg(long, hide = true)]
+    pub fenced: bool,
+    /// Client URLs of another cluster of the pair, which is expected to follow
+    #[arg(long, hide = true)]
+    pub partner: Vec<String>,
 }
 
 /// A target whose flags are valid, and whose directory was empty.
@@ -61,7 +74,7 @@ pub struct CheckedTarget {
     /// Whether the operator has chosen it, and not the defaults of etcd's tools.
     is_bump_given: bool,
     trial: Option<Trial>,
-    is_fenced: bool,
+    setup: SetupFlags,
 }
 
 impl Target {
@@ -113,7 +126,7 @@ impl Target {
                 bump,
                 is_bump_given,
                 trial: Some(trial),
-                is_fenced: false,
+                setup: SetupFlags::default(),
             });
         }
         warn_of_variable("data-dir", self.data_dir.as_deref());
@@ -130,7 +143,7 @@ impl Target {
         let flags =
             flags.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?)));
         let member = RestoreTarget::new(flags.chain([data_dir]).collect())?;
-        Ok(CheckedTarget { member, bump, is_bump_given, trial: None, is_fenced: self.fenced })
+        Ok(CheckedTarget { member, bump, is_bump_given, trial: None, setup: self.setup.clone() })
     }
 
     /// Lets only one of the old `members` become a cluster of its own
@@ -163,9 +176,9 @@ impl Target {
 
 impl CheckedTarget {
     /// Returns a target whose revision is raised as in a restore of a backup.
-    pub fn bumped(member: RestoreTarget, bump: Option<u64>, is_fenced: bool) -> CheckedTarget {
+    pub fn bumped(member: RestoreTarget, bump: Option<u64>, setup: SetupFlags) -> CheckedTarget {
         let (bump, is_bump_given) = (bump.unwrap_or(DEFAULT_BUMP), bump.is_some());
-        CheckedTarget { member, bump, is_bump_given, trial: None, is_fenced }
+        CheckedTarget { member, bump, is_bump_given, trial: None, setup }
     }
 
     /// Returns the data directory, which may not exist yet.
@@ -192,7 +205,11 @@ impl CheckedTarget {
         report_state(&dataset, time);
         let (found, keys) = (dataset.store.revision(), dataset.store.as_view().keys());
         dataset.ancestry.refound(found.0, self.trial.is_some());
-        dataset.is_fenced = self.is_fenced;
+        dataset.is_fenced = self.setup.fenced;
+        // A restore of a detached copy counts as detached only while it lists no standby.
+        if !self.setup.fenced && !dataset.ancestry.is_independent() {
+            dataset.expect_standbys(&self.setup.partner);
+        }
         if self.bump > 0 {
             let bump = self.bump_beyond_used(found.0, archived)?;
             dataset.store = (dataset.store.bumped(bump))
@@ -203,7 +220,7 @@ impl CheckedTarget {
             write_directory(&self.member, dataset, &interrupt)?;
             return trial.serve(&interrupt);
         }
-        if dataset.generation > 0 && !self.is_fenced {
+        if dataset.generation > 0 && !self.setup.fenced {
             cli::print_error(
                 "It belongs to a promoted cluster or its standby. If an old primary may return, run \
                  `raft-kv follow promote --source-lost --force --old-primary=URLS` after the start.",
@@ -235,6 +252,7 @@ impl CheckedTarget {
             )
         });
         cli::print_error(match cluster.first.len() {
+            1 if self.setup.of_setup => return,
             1 => "Warning: this is a cluster of one member. Let further members join it. Members that \
                   are restored separately form one cluster only if each gets the same --initial-cluster."
                 .to_owned(),
@@ -254,9 +272,7 @@ impl CheckedTarget {
         let cluster = self.member.cluster();
         if cluster.first.len() == 1 {
             let used = used_revisions::highest(self.data_dir(), archived);
-            // The margin covers the writes after that checkpoint or upload.
-            let ahead = used.max(found).abs_diff(found);
-            return Ok(self.bump.max(ahead.saturating_add(self.bump.min(DEFAULT_BUMP))));
+            return Ok(self.bump.max(bump_past(used, found, self.bump.min(DEFAULT_BUMP))));
         }
         let (own, archived) = (cluster.identity(), Used::in_archive(archived));
         // The other members of this restore may be on this machine, or may be archiving already.
@@ -273,7 +289,7 @@ impl CheckedTarget {
                  --mark-compacted, including any that is already restored. Nothing was changed",
                 used.place(),
                 used.revision,
-                DEFAULT_BUMP.saturating_add_signed(used.revision)
+                bump_past(used.revision, found, DEFAULT_BUMP)
             )),
         }
     }
@@ -285,6 +301,16 @@ impl CheckedTarget {
         let running = server::running_members(cluster);
         !running.is_empty() && !running.contains(&cluster.own.into())
     }
+}
+
+/// Returns the multiple of `step` that raises `found` beyond `used` by more than half a step, which
+/// covers the writes after that checkpoint or upload.
+///
+/// Members that are restored separately find slightly different values of `used`, and must agree.
+/// Those values lie at or just above a multiple, so rounding up would separate them.
+fn bump_past(used: i64, found: i64, step: u64) -> u64 {
+    let ahead = used.max(found).abs_diff(found);
+    ((ahead + step / 2) / step + 1) * step
 }
 
 /// Warns if the server's variable for a flag has another value than the restore uses.

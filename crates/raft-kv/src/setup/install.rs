@@ -22,7 +22,7 @@ use super::start::{Intent, Situation, Start, first_state, target_flags};
 use super::{cluster_spec, given_settings, probe, readiness};
 use crate::env_file::{assignments, client_settings};
 use crate::interrupt::Interrupt;
-use crate::offline::restore::{CheckedTarget, write_directory};
+use crate::offline::restore::{CheckedTarget, SetupFlags, write_directory};
 use crate::offline::snapshots::read_dataset;
 use crate::output::print;
 use crate::runtime::block_on;
@@ -416,12 +416,11 @@ impl Installation<'_> {
         if !self.variables().iter().any(|it| it.0.starts_with("ETCD_FOLLOW")) {
             dataset.standbys.clear();
         }
-        if self.other_primary.is_none() {
-            dataset.expect_standbys(&self.bundle.partner_urls);
-        }
         self.own_data_dir()?;
-        CheckedTarget::bumped(target, self.options.bump_revision, self.other_primary.is_some())
-            .write(dataset, &time, self.archived_revision())
+        let (fenced, partner) = (self.other_primary.is_some(), self.bundle.partner_urls.clone());
+        let setup = SetupFlags { of_setup: true, fenced, partner };
+        let target = CheckedTarget::bumped(target, self.options.bump_revision, setup);
+        target.write(dataset, &time, self.archived_revision())
     }
 
     fn archived_revision(&self) -> Result<i64, String> {
@@ -439,11 +438,13 @@ impl Installation<'_> {
             return Err("the bundle has no backup to restore; see docs/recovery.md".to_owned());
         };
         let key = self.temporary_key(key).map_err(|it| cannot_write(Path::new("/tmp"), &it))?;
-        let mut arguments = vec!["backup".to_owned(), "restore".to_owned()];
+        let mut arguments =
+            vec!["backup".to_owned(), "restore".to_owned(), "--of-setup".to_owned()];
         arguments.push(format!("--backup-url={url}"));
         arguments.push(format!("--backup-key-file={}", key.path().display()));
         arguments.extend(target_flags(bundle, &machine.data_dir, &bundle.member.entry()));
         arguments.extend(self.other_primary.is_some().then(|| "--fenced".to_owned()));
+        arguments.extend(bundle.partner_urls.iter().map(|it| format!("--partner={it}")));
         arguments.extend(options.bump_revision.iter().map(|it| format!("--bump-revision={it}")));
         arguments.extend(options.to_time.iter().map(|it| format!("--to-time={it}")));
         arguments.extend(options.to_revision.iter().map(|it| format!("--to-revision={it}")));

@@ -120,7 +120,7 @@ fn separate_members_agree_and_refuse_to_reuse_the_revisions_of_an_earlier_restor
         assert_prints(&run(&variable, &elsewhere).await, false, &["archive has reached"]);
         cluster.members.iter_mut().for_each(Member::kill);
 
-        let (member, advice) = (&cluster.members[0], "--bump-revision=2000000001");
+        let (member, advice) = (&cluster.members[0], "--bump-revision=2000000000");
         let again = with_flags(&restore, member);
         fs::rename(member.files_dir(), member.data_dir().join("member.old-2")).unwrap();
         assert_prints(&run(&[], &again).await, false, &["member.old-2 has reached", advice]);
@@ -131,7 +131,7 @@ fn separate_members_agree_and_refuse_to_reuse_the_revisions_of_an_earlier_restor
         wipe(member);
         assert_prints(&run(&variable, &again).await, false, &["archive has reached", advice]);
         let advised = format!("{again} {advice} --mark-compacted");
-        assert_prints(&run(&variable, &advised).await, true, &["now 2000000002"]);
+        assert_prints(&run(&variable, &advised).await, true, &["now 2000000001"]);
     });
 }
 
@@ -183,5 +183,75 @@ fn restore_beside_an_idle_member_passes_its_failover() {
         let printed = String::from_utf8_lossy(&output.stderr);
         let after = printed.split_once("The revision is now ").expect(&printed).1;
         assert!(after.split_once(',').unwrap().0.parse::<i64>().unwrap() > raised, "{printed}");
+    });
+}
+
+#[test]
+fn second_restores_agree_although_their_old_directories_differ_by_a_few_writes() {
+    block_on(async {
+        let mut cluster = with_key(1).await;
+        let saved = revision(&cluster).await;
+        let restore = with_flags(&save_and_stop(&mut cluster), &cluster.members[0]);
+        let old = cluster.members[0].folder.join("data.old");
+        for writes in [0, 3] {
+            let member = &mut cluster.members[0];
+            wipe(member);
+            let _ = fs::remove_dir_all(&old);
+            raft_kv(&format!("{restore} --bump-revision={}", BILLION + writes)).succeeds();
+            revision_at_start(member).await;
+            fs::rename(member.data_dir(), &old).unwrap();
+            let raised = format!("now {}", saved + 2 * BILLION);
+            assert_prints(&run(&[], &restore).await, true, &[&raised]);
+        }
+    });
+}
+
+#[test]
+fn restore_warns_of_a_directory_that_hangs_and_still_reads_the_others() {
+    block_on(async {
+        let mut cluster = with_key(1).await;
+        let restore = with_flags(&save_and_stop(&mut cluster), &cluster.members[0]);
+        let member = &mut cluster.members[0];
+        wipe(member);
+        raft_kv(&restore).succeeds();
+        revision_at_start(member).await;
+        // Opening a named pipe blocks, as on a dead mount.
+        let dead = member.folder.join("dead");
+        fs::create_dir(&dead).unwrap();
+        for file in member.files_dir().read_dir().unwrap() {
+            isolated("mkfifo").arg(dead.join(file.unwrap().file_name())).succeeds();
+        }
+        fs::rename(member.data_dir(), member.folder.join("data.old")).unwrap();
+        let printed = ["dead, which does not respond", "now 200000000"];
+        assert_prints(&run(&[], &restore).await, true, &printed);
+    });
+}
+
+#[test]
+fn second_recovery_passes_the_revisions_that_the_first_has_archived() {
+    block_on(async {
+        let folder = tempfile::tempdir().unwrap();
+        let archive = Archive::in_directory(folder.path());
+        let mut cluster = archive.start_cluster(1).await;
+        until_archived(&cluster, 1, "").await;
+        let member = &mut cluster.members[0];
+        member.kill();
+        let copy = folder.path().join("copy");
+        isolated("cp").arg("-a").arg(member.data_dir()).arg(&copy).succeeds();
+        raft_kv("recover --new-cluster").arg(member.data_dir()).succeeds();
+        member.start();
+        until_archived(&cluster, BILLION + 1, "").await;
+
+        let member = &mut cluster.members[0];
+        member.kill();
+        wipe(member);
+        isolated("cp").arg("-a").arg(&copy).arg(member.data_dir()).succeeds();
+        let recover = format!("recover --new-cluster {}", copy.display());
+        let variable = [format!("ETCD_BACKUP_URL={}", archive.url)];
+        assert_prints(&run(&variable, &recover).await, true, &["now 2000000001"]);
+        member.flags.push("--force-new-cluster".into());
+        member.start();
+        wait_until_member_serves(member).await;
+        assert_eq!(revision(&cluster).await, 2 * BILLION + 1);
     });
 }

@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::{Process, Site, member};
-use crate::support::command::{Run as _, assert_prints};
+use crate::support::command::{Run as _, assert_prints, raft_kv};
 use crate::support::store::until;
 
 const ADMIN: &str = "raft-kv-cluster/admin";
@@ -145,4 +145,27 @@ async fn old_members_that_have_run_since_a_restore_report_it_and_still_restart()
     let _restarted = [site.start("m2"), site.start("m3")];
     site.wait_for("m2");
     site.wait_for("m3");
+}
+
+#[test]
+fn restore_of_a_state_without_standbys_expects_the_standby_of_the_bundle() {
+    let site = Site::new();
+    let archive = format!("--backup-url=file://{}", site.path("archive").display());
+    site.setup(&format!("cluster {} {archive}", member("m1")), true, "m1.bundle");
+    site.install("m1", "--new", true, "founds");
+    let m1 = site.start("m1");
+    site.wait_for("m1");
+    site.until_prints(ADMIN, "backup now", true, "");
+    let standby = format!("cluster {} --standby-of raft-kv-cluster --no-backup", member("s1"));
+    site.setup(&format!("{standby} --dir standby"), true, "follow start");
+    drop(m1);
+
+    site.move_data_away("m1");
+    let words = "setup install raft-kv-cluster/m1.bundle --root m1 --force --restore";
+    let output = raft_kv(words).current_dir(site.0.path()).run();
+    assert_prints(&output, true, &["restored data"]);
+    assert!(!String::from_utf8_lossy(&output.stderr).contains("cluster of one"));
+    let _restored = site.start("m1");
+    site.wait_for("m1");
+    site.prints(ADMIN, "status", false, "no recent report from the standby at");
 }
