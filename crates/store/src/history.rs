@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod tests;
 
+use bytes::Bytes;
 use std::sync::Arc;
 
 use values::Cache;
@@ -223,6 +224,11 @@ impl History {
     /// Returns the key of a record, if it is still held.
     pub(crate) fn key(&self, at: Address) -> Option<&[u8]> {
         self.bytes_of(at).map(|(bytes, _)| record::key(bytes))
+    }
+
+    /// Does the same, with a key that keeps its block.
+    pub(crate) fn share_key(&self, at: Address) -> Option<Bytes> {
+        self.bytes_of(at).map(|(bytes, home)| home.share(record::key(bytes)))
     }
 
     /// Returns the number of changes before a record at its revision; 0 if it is not held any more.

@@ -24,7 +24,7 @@ use bytes::Bytes;
 use crate::history::{History, RECORD_BYTES};
 use crate::record::{Address, KeyPointer};
 use crate::span::Span;
-pub(crate) use fences::sort;
+pub(crate) use fences::sorted;
 use fences::{Fences, Separator, between, counted};
 use leaf::Leaf;
 use node::{Branch, Child, Node};

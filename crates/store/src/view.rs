@@ -155,10 +155,8 @@ impl View {
         &self,
         versions: impl Iterator<Item = Address>,
     ) -> Vec<(Bytes, Address)> {
-        let key = |at| Some((self.history.get(at)?.share_key(), at));
-        let mut keys: Vec<_> = versions.filter_map(key).collect();
-        crate::tree::sort(&mut keys);
-        keys
+        let key = |at| Some((self.history.share_key(at)?, at));
+        crate::tree::sorted(versions.filter_map(key).collect())
     }
 
     /// Reads a range. In the order of keys or its reverse, it costs O(log n + response), count

@@ -50,22 +50,21 @@ pub(super) fn head(key: &[u8], shared: usize) -> u64 {
     let rest = key.get(shared..).unwrap_or_default();
     match rest.first_chunk() {
         Some(head) => u64::from_be_bytes(*head),
-        None => {
-            let mut head = [0; 8];
-            head[..rest.len()].copy_from_slice(rest);
-            u64::from_be_bytes(head)
-        }
+        // A copy of variable length would call `memcpy`, and its result is slow to read back.
+        None => (0..).zip(rest).map(|(nth, byte)| u64::from(*byte) << (56 - 8 * nth)).sum(),
     }
 }
 
-/// Sorts keys, each with something that belongs to it. Most are looked at twice only, however many there are: their
-/// heads are compared.
-pub(crate) fn sort<T>(keys: &mut [(Bytes, T)]) {
+/// Sorts distinct keys, each with its payload. Most comparisons need only their heads, so they read
+/// no key from memory.
+pub(crate) fn sorted<T: Copy>(mut keys: Vec<(Bytes, T)>) -> Vec<(Bytes, T)> {
     let shared = keys.iter().map(|(key, _)| common(&keys[0].0, key)).min().unwrap_or(0);
-    keys.sort_by_cached_key(|(key, _)| head(key, shared));
-    for alike in keys.chunk_by_mut(|(one, _), (next, _)| head(one, shared) == head(next, shared)) {
-        alike.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+    let mut order = Vec::from_iter(keys.iter().map(|(key, _)| head(key, shared)).zip(0_usize..));
+    order.sort_unstable_by_key(|(head, _)| *head);
+    for alike in order.chunk_by_mut(|one, next| one.0 == next.0).filter(|it| it.len() > 1) {
+        alike.sort_unstable_by_key(|(_, nth)| &keys[*nth].0);
     }
+    order.into_iter().map(|(_, nth)| (std::mem::take(&mut keys[nth].0), keys[nth].1)).collect()
 }
 
 /// Returns how many bytes two keys share at their beginning.
