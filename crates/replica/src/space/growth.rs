@@ -49,15 +49,56 @@ pub(super) fn exceeds_limits(write: &Proposal, view: &View) -> bool {
 
 /// Decodes a write, unless a glance at its fields shows that it keeps no value.
 fn decode_if_keeping(write: &Proposal) -> Option<Command> {
-    // The numbers of `ignore_value`, of `request_put` and `request_txn`, and of the branches.
-    let in_put = |put: &[u8]| fields(put).any(|(number, _)| number == 5);
-    let in_op = |op: &[u8]| fields(op).any(|(number, it)| number == 2 && in_put(it) || number == 4);
     let may_keep = match write.kind() {
-        RequestKind::Put => in_put(write.request()),
-        RequestKind::Txn | RequestKind::TxnWithOrders => {
-            fields(write.request()).any(|(number, op)| matches!(number, 2 | 3) && in_op(op))
-        }
+        RequestKind::Put => put_may_keep(write.request()),
+        RequestKind::Txn | RequestKind::TxnWithOrders => txn_may_keep(write.request()),
         _ => false,
     };
     may_keep.then(|| write.kind().decode_command(Bytes::copy_from_slice(write.request())))?.ok()
+}
+
+fn put_may_keep(put: &[u8]) -> bool {
+    const IGNORE_VALUE: u32 = 5;
+    fields(put).any(|(number, _)| number == IGNORE_VALUE)
+}
+
+/// Does not recurse, because a peer may send any depth of nested transactions.
+fn txn_may_keep(txn: &[u8]) -> bool {
+    const BRANCHES: [u32; 2] = [2, 3];
+    const PUT: u32 = 2;
+    const TXN: u32 = 4;
+    let (mut outermost, mut nested) = (Some(txn), Vec::new());
+    while let Some(txn) = outermost.take().or_else(|| nested.pop()) {
+        let ops = fields(txn).filter(|(number, _)| BRANCHES.contains(number));
+        for (number, request) in ops.flat_map(|(_, op)| fields(op)) {
+            match number {
+                PUT if put_may_keep(request) => return true,
+                TXN => nested.push(request),
+                _ => {}
+            }
+        }
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proto::etcdserverpb::request_op::Request;
+    use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
+
+    #[test]
+    fn transaction_is_decoded_only_if_a_put_at_any_depth_keeps_its_value() {
+        for (depth, ignore_value) in [(0, false), (0, true), (3, false), (3, true)] {
+            let ops = |request| vec![RequestOp { request: Some(request) }];
+            let put = PutRequest { key: "key".into(), ignore_value, ..PutRequest::default() };
+            let mut txn =
+                TxnRequest { success: ops(Request::RequestPut(put)), ..Default::default() };
+            for _ in 0..depth {
+                txn = TxnRequest { failure: ops(Request::RequestTxn(txn)), ..Default::default() };
+            }
+            let decoded = decode_if_keeping(&Proposal::new(RequestKind::Txn, &txn));
+            assert_eq!(decoded.is_some(), ignore_value, "at depth {depth}");
+        }
+    }
 }
