@@ -63,6 +63,9 @@ pub struct SpaceLimits {
     /// The [reserve](wal::Options::reserve_bytes) of the disk. All thresholds of free space are
     /// multiples of it.
     pub reserve_bytes: u64,
+    /// The size into which the history is fitted while a disk is low, if the quota is larger. A
+    /// smaller store keeps its history, because other files have filled the disk.
+    pub volume_share_bytes: Option<u64>,
     /// The history that automatic compaction keeps; with `None`, as much as fits into the quota.
     pub retention: Option<HistoryRetention>,
     /// Whether the history stays even if it fills the store.

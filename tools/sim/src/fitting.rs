@@ -3,7 +3,7 @@
 //!
 //! - while the live keys and the last seconds fit, no put is refused;
 //! - a compaction leaves the last 10 s, and frees a tenth of the smallest quota;
-//! - it is made only beyond seven tenths of that quota, and leaves about six;
+//! - it is made only beyond seven tenths of that quota, and leaves at least about six;
 //! - a delete, and the few puts after it, cost no history that could undo it.
 
 use crate::marks::{Mark, Marks};

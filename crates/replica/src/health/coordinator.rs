@@ -131,13 +131,10 @@ impl Health {
         self.agreement.history(own)
     }
 
-    /// Returns the smallest of each quota among `own` and those that the other voters have reported.
-    pub(crate) fn smallest_quotas(&self, context: &Context, own: Footprint) -> Footprint {
+    /// Returns the quotas that the other voters have reported.
+    pub(crate) fn quotas_of_voters(&self, context: &Context) -> Vec<Footprint> {
         let voters = context.node.membership().voters().filter_map(|id| self.quotas.get(&id));
-        voters.filter(|it| it.size > 0 && it.memory > 0).fold(own, |smallest, it| Footprint {
-            size: smallest.size.min(it.size),
-            memory: smallest.memory.min(it.memory),
-        })
+        voters.filter(|it| it.size > 0 && it.memory > 0).copied().collect()
     }
 
     /// Discards a peer's health report, because its process may have ended.

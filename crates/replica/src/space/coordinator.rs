@@ -12,7 +12,7 @@ use crate::outbox::Outbox;
 use crate::reply::{AlarmKind, Reply};
 use crate::space::auto_compaction::AutoCompaction;
 use crate::space::disk::{DiskLevel, DiskPressure};
-use crate::space::fitting::{Fitting, Pressure};
+use crate::space::fitting::Fitting;
 use crate::space::growth::is_refused_at;
 use crate::space::quota::Quota;
 use crate::space::shortage::Shortage;
@@ -297,11 +297,13 @@ impl Space {
         }
         let (view, size) = (state.store().as_view(), self.charged_bytes(context));
         let memory = u128::from(view.memory()) * u128::from(size) / u128::from(view.size());
-        let pressure = Pressure {
-            used: Footprint { size, memory: memory as u64 },
-            quotas: health.smallest_quotas(context, self.limits.quotas()),
-            is_alarmed,
-        };
+        let used = Footprint { size, memory: memory as u64 };
+        let quotas = health.quotas_of_voters(context).into_iter().chain([self.limits.quotas()]);
+        let mut pressure = self.fitting.pressure(now, view, used, quotas);
+        if self.strictest_disk(context) >= DiskLevel::Low {
+            let share = self.limits.volume_share_bytes.unwrap_or(u64::MAX);
+            pressure.quotas.size = pressure.quotas.size.min(share);
+        }
         self.fitting.target(now, view, pressure)
     }
 

@@ -21,11 +21,14 @@ const TICK_CHANGES_MAX: usize = 16 << 10;
 // These are thousandths of a quota.
 /// The use from which the leader reads the history, so that it is ready in time.
 const READ_FROM: u64 = 500;
-/// The use beyond which it compacts.
-const HIGH: u64 = 700;
-/// The use that a compaction aims for.
-const LOW: u64 = 600;
-/// The least that a compaction must free.
+/// The bounds of the use beyond which it compacts.
+const HIGH_MIN: u64 = 700;
+const HIGH_MAX: u64 = 900;
+/// The history that may stay beside the live keys, within those bounds.
+const HISTORY: u64 = 300;
+/// The use without tombstones beyond which a quota must have been lowered, because puts stop at it.
+const LOWERED_FROM: u64 = 1100;
+/// The least that a compaction must free, and the distance of its aim from the use that causes it.
 const FREED_MIN: u64 = 100;
 /// A delete keeps its history until later puts have added this much. So a mistake can be undone
 /// although a few puts follow it, however full the store is.
@@ -50,8 +53,14 @@ pub(super) struct Pressure {
 }
 
 impl Pressure {
+    fn is_lowered(self, view: &View) -> bool {
+        let put = view.without_tombstones();
+        DIMENSIONS.into_iter().any(|of| of(put) > self.part(of, LOWERED_FROM))
+    }
+
     fn part(self, of: Dimension, thousandths: u64) -> u64 {
-        (u128::from(of(self.quotas)) * u128::from(thousandths) / 1000) as u64
+        let part = u128::from(of(self.quotas)) * u128::from(thousandths) / 1000;
+        u64::try_from(part).unwrap_or(u64::MAX)
     }
 
     fn thousandths(self, of: Dimension) -> u128 {
@@ -169,6 +178,32 @@ impl Fitting {
         (self.stretches, self.next) = Default::default();
     }
 
+    /// Returns the pressure of the smallest of the voters' `quotas`.
+    ///
+    /// A quota that was lowered far below the store may be a mistake. It and the alarm count only
+    /// after [`UNDO_AGE`], because NOSPACE can be undone and a compaction cannot.
+    pub(super) fn pressure(
+        &self,
+        now: Duration,
+        view: &View,
+        used: Footprint,
+        quotas: impl IntoIterator<Item = Footprint>,
+    ) -> Pressure {
+        let (is_alarmed, is_settled) =
+            (!self.undoable.0.is_empty(), self.undoable.old(now).is_some());
+        let none = Footprint { size: u64::MAX, memory: u64::MAX };
+        let mut pressure = Pressure { used, quotas: none, is_alarmed };
+        for quotas in quotas {
+            if !is_settled && (Pressure { quotas, ..pressure }).is_lowered(view) {
+                pressure.is_alarmed = false;
+            } else {
+                pressure.quotas.size = pressure.quotas.size.min(quotas.size);
+                pressure.quotas.memory = pressure.quotas.memory.min(quotas.memory);
+            }
+        }
+        pressure
+    }
+
     /// Reads further changes. Returns the revision at which to compact now, if any.
     pub(super) fn target(&mut self, now: Duration, view: &View, pressure: Pressure) -> Option<i64> {
         let fullest = DIMENSIONS.map(|of| pressure.thousandths(of)).into_iter().max()?;
@@ -222,14 +257,16 @@ impl Fitting {
         settled: i64,
     ) -> Option<i64> {
         let (used, part) = (of(pressure.used), |thousandths| pressure.part(of, thousandths));
-        if used <= part(HIGH) && !pressure.is_alarmed {
+        if used <= part(HIGH_MIN) && !pressure.is_alarmed {
             return None;
         }
+        let live = used.saturating_sub(self.stretches.iter().map(|it| it.freed(of)).sum());
+        let high = live.saturating_add(part(HISTORY)).clamp(part(HIGH_MIN), part(HIGH_MAX));
         let (end, tombstones) = self.last_deletes(of, pressure, settled);
-        if used.saturating_sub(tombstones) <= part(HIGH) && !pressure.is_alarmed {
+        if used.saturating_sub(tombstones) <= high && !pressure.is_alarmed {
             return None;
         }
-        let wanted = used.saturating_sub(part(LOW)).max(part(FREED_MIN));
+        let wanted = used.saturating_sub(high) + part(FREED_MIN);
         let (mut freed, mut target) = (0, None);
         for stretch in self.stretches.range(..end).take_while(|it| it.last <= *old.end()) {
             // Another compaction may have freed all but the last revision of the stretch.

@@ -22,6 +22,7 @@ const NO_LIMITS: SpaceLimits = SpaceLimits {
     tombstone_bytes_max: None,
     reserve_bytes: 0,
     retention: None,
+    volume_share_bytes: None,
     keeps_all_history: false,
     is_archived: false,
 };
@@ -410,6 +411,23 @@ fn disks_that_fill_refuse_puts_and_recover_by_deletes() {
         assert_eq!(causes(&cluster, leader), []);
         assert!(is_applied(&write(&mut cluster, leader, put("small", ""))));
         assert_eq!(cluster.contents(leader).1.len(), keys - 99);
+    }
+}
+
+#[test]
+fn history_that_fills_a_disk_before_the_quota_is_compacted_unless_other_files_fill_it() {
+    for (volume_share, is_compacted) in [(200_000, true), (2_000_000, false)] {
+        let space = SpaceLimits { volume_share_bytes: Some(volume_share), ..RESERVE };
+        let (mut cluster, leader) = cluster_with(1, space, 1 << 20);
+        disk(&cluster, leader).set_capacity(Some(1 << 20));
+        for _ in 0..400 {
+            write(&mut cluster, leader, put("key", &"v".repeat(3000)));
+            cluster.tick(1);
+        }
+        cluster.tick(3000);
+        let compacted = cluster.life(leader).published.view.compacted();
+        let is_accepted = is_applied(&write(&mut cluster, leader, put("key", "")));
+        assert_eq!((compacted > 0, is_accepted), (is_compacted, is_compacted));
     }
 }
 

@@ -22,8 +22,8 @@ pub struct Sizes {
 impl Sizes {
     /// Returns the sizes for another memory limit and volume.
     pub fn with(&self, memory: MemoryBudgets, volume_bytes: u64) -> Sizes {
-        let quota_bytes =
-            self.quota_flag.unwrap_or(memory.store.max(volume_bytes / VOLUME_QUOTA_PART));
+        let volume_share = volume_bytes / VOLUME_QUOTA_PART;
+        let quota_bytes = self.quota_flag.unwrap_or(memory.store.max(volume_share));
         // Half the default quota again is the most that is safe.
         let tombstone_bytes_max = Some(memory.store.saturating_sub(quota_bytes) + memory.store / 2);
         let space = SpaceLimits {
@@ -31,6 +31,7 @@ impl Sizes {
             memory_bytes: Some(memory.store),
             cache_bytes: Some(memory.store),
             tombstone_bytes_max,
+            volume_share_bytes: Some(volume_share).filter(|it| *it > 0),
             ..self.space
         };
         Sizes { memory, space, volume_bytes, ..*self }

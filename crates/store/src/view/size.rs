@@ -120,6 +120,14 @@ impl View {
         }
     }
 
+    /// Returns the least size and memory that the store has without its tombstones. Each of those
+    /// repeats the key of one other version.
+    pub fn without_tombstones(&self) -> Footprint {
+        let keys = self.history.sizes().key_bytes + VERSION_OVERHEAD * self.history.reachable();
+        let [size, memory] = [self.size(), self.memory()].map(|it| it.saturating_sub(keys / 2));
+        Footprint { size, memory }
+    }
+
     /// Returns the part of [`View::size`] that a compaction at the current revision would free.
     /// Reads all keys.
     pub fn history_size(&self) -> u64 {

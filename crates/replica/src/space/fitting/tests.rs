@@ -81,13 +81,57 @@ fn history_beyond_seven_tenths_is_cut_to_six() {
 }
 
 #[test]
+fn history_of_three_tenths_stays_beside_live_keys_while_a_tenth_is_free() {
+    for (live, high) in [(40, 70), (50, 80), (65, 90)] {
+        let mut case = Case::new();
+        case.add_keys("live", live);
+        case.overwrite(high - 1);
+        assert_eq!(case.fit(), None, "beside {live} %");
+        case.overwrite(high + 1);
+        assert!(case.fit().is_some_and(|it| it.abs_diff(high - 10) <= 1), "beside {live} %");
+    }
+}
+
+#[test]
 fn compaction_waits_until_it_frees_a_tenth() {
     let mut case = Case::new();
-    case.add_keys("live", 65);
-    for (percent, expected) in [(71, None), (74, None), (76, Some(65))] {
+    case.add_keys("live", 85);
+    for (percent, expected) in [(91, None), (94, None), (96, Some(85))] {
         case.overwrite(percent);
         assert_eq!(case.fit(), expected, "at {percent} %");
     }
+}
+
+#[test]
+fn quota_that_was_lowered_below_the_store_counts_after_an_hour_of_its_alarm() {
+    let lowered = Footprint { size: QUOTA / 10, ..OF_SIZE };
+    for (quotas, alarmed_until, expected) in [
+        (&[OF_SIZE, lowered][..], 200, Some(60)),
+        (&[lowered], 200, Some(60)),
+        // The member was stopped, so the leader has cleared its alarm.
+        (&[OF_SIZE, lowered], 5, None),
+    ] {
+        let (mut case, mut fitting) = (Case::new(), Fitting::default());
+        case.overwrite(30);
+        let minute = (0..200).find(|minute| {
+            let now = Duration::from_secs(60 * minute);
+            fitting.note(now, case.store.revision().0, *minute < alarmed_until);
+            let (view, used) = (case.store.as_view(), case.pressure().used);
+            let pressure = fitting.pressure(now, view, used, quotas.iter().copied());
+            fitting.target(now, view, pressure).is_some()
+        });
+        assert_eq!(minute, expected, "{quotas:?}");
+    }
+}
+
+#[test]
+fn tombstones_beyond_the_quota_show_no_lowered_quota() {
+    let mut case = Case::new();
+    while case.percent() < 99 {
+        case.put(format!("{:01000}", case.store.revision().0), 0);
+    }
+    case.delete("0");
+    assert!(case.percent() > 150 && !case.pressure().is_lowered(case.store.as_view()));
 }
 
 #[test]
@@ -146,7 +190,7 @@ fn revisions_that_free_nothing_stay() {
     let mut case = Case::new();
     case.overwrite(12);
     let last = case.store.revision().0;
-    case.add_keys("live", 90);
+    case.add_keys("live", 95);
     assert!(case.target_up_to(i64::MAX).is_some_and(|it| it.abs_diff(last) < 20));
 }
 
@@ -178,7 +222,7 @@ fn compactions_of_others_are_not_counted_again() {
     case.overwrite(60);
     assert_eq!(fitting.target(Duration::ZERO, case.store.as_view(), case.pressure()), None);
     case.compact(case.store.revision().0 - 100);
-    case.add_keys("live", 80);
+    case.add_keys("live", 95);
     fitting.note(Duration::ZERO, case.store.revision().0, false);
     assert_eq!(fitting.target(AGE_MIN, case.store.as_view(), case.pressure()), None);
 }

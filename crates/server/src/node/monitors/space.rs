@@ -162,7 +162,8 @@ pub fn fitting_history(state: &ReadState) -> Option<(i64, u64)> {
     let second_of = |revision: i64| times.second_of(Revision(revision)).map(|it| it.0);
     let last = times.iter().next_back().map(|it| it.second);
     let seconds = last.zip(second_of(view.compacted())).map(|it| it.0.saturating_sub(it.1));
-    Some((view.revision().0 - view.compacted(), seconds.unwrap_or(0)))
+    // The compacted revision itself can still be read.
+    Some((view.revision().0 - view.compacted() + 1, seconds.unwrap_or(0)))
 }
 
 /// Logs the last compaction, if it was for the sake of the quota. Returns whether it was.
@@ -226,8 +227,8 @@ fn note_store(sizes: &Sizes, state: &ReadState, quota: u64) {
     let advice = match sizes.space.keeps_all_history {
         true if 4 * history > size => "Compact, or remove --auto-compaction-retention=0",
         false if 4 * history > size => {
-            "The history is that of deletes or of the last seconds. Compact, unless keys were \
-             deleted by mistake"
+            "The history is compacted before it fills the store, except that of the latest deletes. \
+             Raise the quota, or compact unless keys were deleted by mistake"
         }
         _ if 2 * state.view.lease_count() as u64 * store::LEASE_OVERHEAD > size => {
             "Most of it is leases: revoke some, or find the client that grants them"
