@@ -49,16 +49,17 @@ fn on_all_cores(work: &(dyn Fn() + Sync)) {
     });
 }
 
-/// The free space of a tmpfs says nothing about the memory that the process may use.
+/// Returns 0 for a tmpfs, whose free space says nothing about the memory that the process may use.
 #[cfg(target_os = "linux")]
-fn is_on_disk(directory: &Path) -> bool {
-    const TMPFS: rustix::fs::FsWord = 0x0102_1994;
-    rustix::fs::statfs(directory).is_ok_and(|it| it.f_type != TMPFS)
+fn free_disk_bytes(directory: &Path) -> u64 {
+    const TMPFS: u32 = 0x0102_1994;
+    let disk = rustix::fs::statfs(directory).ok().filter(|it| it.f_type as u32 != TMPFS);
+    disk.map_or(0, |it| it.f_bavail * it.f_frsize as u64)
 }
 
 #[cfg(not(target_os = "linux"))]
-fn is_on_disk(_: &Path) -> bool {
-    false
+fn free_disk_bytes(_: &Path) -> u64 {
+    0
 }
 
 impl ScratchFile {
@@ -83,8 +84,7 @@ impl Scratch for ScratchFile {
     fn has_ample_space(&self, bytes: u64) -> bool {
         let opened = self.file.lock().unwrap_or_else(PoisonError::into_inner);
         let len = opened.as_ref().map_or(0, |(_, len)| *len) + bytes;
-        let free = rustix::fs::statvfs(&self.directory).map_or(0, |it| it.f_bavail * it.f_frsize);
-        len <= free / UNCOMPRESSED_PART && is_on_disk(&self.directory)
+        len <= free_disk_bytes(&self.directory) / UNCOMPRESSED_PART
     }
 
     fn store(&self, bytes: &[u8]) -> io::Result<Arc<dyn ValueFile>> {
