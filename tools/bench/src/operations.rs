@@ -37,6 +37,8 @@ const QUIET_TIME: Duration = Duration::from_millis(120);
 const QUIET_LIMIT: Duration = Duration::from_secs(120);
 /// A row that adds fewer bytes to the store ends without a checkpoint.
 const CHECKPOINT_BYTES_MIN: u64 = 2 << 20;
+/// The windows for which a row that writes values repeats, and for which idle members are sampled.
+const LONG_WINDOWS: u32 = 4;
 /// An unoptimised client would hide the members' CPU time.
 const COUNTS_CLIENT: bool = !cfg!(debug_assertions);
 
@@ -123,7 +125,7 @@ fn measure_store(
     block_on(async { prepare(&mut Session::open(&site, &fill, &mut variables).await?).await })?;
     until_quiet(&site)?;
     let before = site.sample()?;
-    interrupt::sleep(lengths.window * 4)?;
+    interrupt::sleep(lengths.window * LONG_WINDOWS)?;
     let idle = site.sample()?.since(&before);
     let idle_micros_per_second = idle.cpu_micros / idle.seconds;
     let mut next = 1;
@@ -152,15 +154,16 @@ async fn measure(
         prepare(&mut session).await?;
         until_quiet(site)?;
     }
-    let store_bytes = session.store_bytes().await;
+    let store_bytes = session.store_bytes().await?;
     let (first, first_bytes) = (*next, session.variables.value_bytes);
     let (members, callers, start) = (site.sample()?, callers_micros(row)?, Instant::now());
     loop {
         *next += row.at_once;
         session.run(false, *next - row.at_once..*next).await?;
         let bytes = (session.variables.value_bytes - first_bytes) * lengths.divisor.pow(2);
+        let windows = if bytes > 0 { LONG_WINDOWS } else { 1 };
         match row.length {
-            Length::Window if start.elapsed() < lengths.window * if bytes > 0 { 4 } else { 1 } => {}
+            Length::Window if start.elapsed() < lengths.window * windows => {}
             Length::Bytes(wanted) if bytes < wanted => {}
             _ => break,
         }
@@ -177,14 +180,14 @@ async fn measure(
 
 /// Runs the steps that are not measured.
 async fn prepare(session: &mut Session<'_>) -> Result {
-    let store_bytes = session.store_bytes().await;
+    let store_bytes = session.store_bytes().await?;
     session.run(true, 0..1).await?;
     checkpoint_if_grown(session, store_bytes).await
 }
 
 /// Each row pays for the checkpoint of its own writes. Otherwise one row would pay for all earlier ones.
 async fn checkpoint_if_grown(session: &mut Session<'_>, store_bytes_before: u64) -> Result {
-    let has_grown = session.store_bytes().await >= store_bytes_before + CHECKPOINT_BYTES_MIN;
+    let has_grown = session.store_bytes().await? >= store_bytes_before + CHECKPOINT_BYTES_MIN;
     if has_grown { session.checkpoint().await } else { Ok(()) }
 }
 

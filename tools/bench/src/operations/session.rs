@@ -97,11 +97,14 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Returns the size of the store, or 0 if the row may not read it.
-    pub async fn store_bytes(&mut self) -> u64 {
+    /// Returns the size of the store, or 0 if the row enables authentication and may not read it.
+    pub async fn store_bytes(&mut self) -> Result<u64> {
+        if self.row.steps.iter().any(|step| step.arguments.contains("auth enable")) {
+            return Ok(0);
+        }
         let status =
-            Method::named("Maintenance/Status").call(&mut self.connections[0], &empty()).await;
-        status.ok().and_then(|it| it["dbSize"].as_str()?.parse().ok()).unwrap_or(0)
+            Method::named("Maintenance/Status").call(&mut self.connections[0], &empty()).await?;
+        status["dbSize"].as_str().unwrap_or_default().parse().context("the size of the store")
     }
 
     /// Lets Raft-KV's members write a checkpoint now. etcd has committed its database already.
