@@ -49,6 +49,19 @@ fn file_replaces_its_target_only_when_it_is_published() {
 }
 
 #[test]
+fn file_keeps_nothing_of_a_crashed_command() {
+    let folder = tempfile::tempdir().unwrap();
+    let target = folder.path().join("key");
+    let part = Part::file(&target).unwrap();
+    part.as_file().write_all(b"a longer attempt").unwrap();
+    crash(part);
+    let part = Part::file(&target).unwrap();
+    part.as_file().write_all(b"new").unwrap();
+    part.publish().unwrap();
+    assert_eq!(pair(folder.path()), "- new");
+}
+
+#[test]
 fn directory_of_a_crashed_command_is_replaced_by_the_next_one() {
     let folder = tempfile::tempdir().unwrap();
     let target = folder.path().join("certs");

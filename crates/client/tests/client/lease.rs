@@ -1,10 +1,11 @@
 //! When the holder of a lease learns that it is lost, tested on servers that are slow or do not renew it.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use proto::etcdserverpb::lease_server::{Lease, LeaseServer};
 use proto::etcdserverpb::*;
-use raft_kv_client::{Client, Options};
+use raft_kv_client::{Client, Error, Options};
 use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::TcpListenerStream;
@@ -20,6 +21,8 @@ struct FakeServer {
     grant: (i64, Duration),
     /// The seconds with which it responds to a renewal, if it does: 0 if there is no such lease.
     renewal: Option<i64>,
+    /// Whether the next revocation times out.
+    times_out: AtomicBool,
 }
 
 #[tonic::async_trait]
@@ -39,6 +42,9 @@ impl Lease for FakeServer {
         &self,
         _: Request<LeaseRevokeRequest>,
     ) -> Result<Response<LeaseRevokeResponse>, Status> {
+        if self.times_out.swap(false, Ordering::SeqCst) {
+            return Err(Status::unavailable("etcdserver: request timed out"));
+        }
         Err(Status::not_found("etcdserver: requested lease not found"))
     }
 
@@ -67,9 +73,13 @@ impl Lease for FakeServer {
 }
 
 async fn client(grant: (i64, Duration), renewal: Option<i64>) -> Client {
+    client_of(FakeServer { grant, renewal, times_out: false.into() }).await
+}
+
+async fn client_of(server: FakeServer) -> Client {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let service = LeaseServer::new(FakeServer { grant, renewal });
+    let service = LeaseServer::new(server);
     let server = tonic::transport::Server::builder();
     tokio::spawn(server.serve_with_incoming(service, TcpListenerStream::new(listener)));
     Client::with_options(address, Options::default().request_timeout(LIMIT)).unwrap()
@@ -91,6 +101,20 @@ async fn a_lease_that_is_gone_is_lost_and_revoked_all_the_same() {
     timeout(LIMIT, lease.lost()).await.unwrap();
     assert!(lease.is_lost());
     lease.revoke().await.unwrap();
+}
+
+/// Another client may have granted a chosen id again, and a repetition would delete its keys.
+#[tokio::test]
+async fn revocation_with_an_unknown_outcome_is_repeated_unless_the_id_was_chosen() {
+    let server =
+        || FakeServer { grant: (600, Duration::ZERO), renewal: Some(600), times_out: true.into() };
+    client_of(server()).await.keep_lease(600).await.unwrap().revoke().await.unwrap();
+    let chosen = client_of(server()).await.keep_lease_with_id(7, 600).await.unwrap();
+    for error in
+        [chosen.revoke().await.err(), client_of(server()).await.revoke_lease(7).await.err()]
+    {
+        assert!(matches!(error, Some(Error::OutcomeUnknown { .. })), "{error:?}");
+    }
 }
 
 /// The response waited for an election, say: a third of the time-to-live later would be too late.

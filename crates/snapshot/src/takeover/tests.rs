@@ -218,6 +218,9 @@ fn log_may_be_torn_or_rewritten_but_not_corrupt_or_incomplete() {
         (vec![second[..1000].to_vec()], "true"),
         (vec![changed(600..601, 0)], "CorruptLog"),
         (vec![changed(512..1024, 0), replacing.clone()], "CorruptLog"),
+        // An empty segment has no checksum that would show the loss.
+        (vec![changed(512..1024, 0), vec![0; 64]], "CorruptLog"),
+        (vec![second[..1000].to_vec(), vec![0; 64]], "CorruptLog"),
         (vec![replacing.clone()], "CorruptLog"),
         (vec![second.clone(), replacing, after_gap], "LogTooShort"),
     ] {
