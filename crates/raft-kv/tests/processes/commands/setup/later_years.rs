@@ -75,6 +75,8 @@ fn users_outlast_following_a_source_without_authentication() {
     let ((site, _m1), (_source, url)) = (Site::with_shop(), open_source());
     site.prints(ADMIN, &format!("follow start {url}"), true, "Following");
     site.until_prints(ADMIN, "follow status", true, "keeps its own users");
+    // That warning precedes the first copy.
+    site.until_prints(ADMIN, "follow verify", true, "equal");
     for step in ["follow verify", "follow relay on", "follow promote --yes"] {
         site.prints(ADMIN, step, true, "");
         site.prints(SHOP, "get /secret", false, "permission denied");
