@@ -182,7 +182,8 @@ pub struct Lease {
     /// if that is unknown.
     #[prost(bytes = "bytes", tag = "6")]
     pub user: ::prost::bytes::Bytes,
-    /// Its last renewal, or else its grant. It is absent if no member knows either.
+    /// Its last renewal, or else its grant. It is absent if no member knows either,
+    /// or if a member may have missed a renewal after that grant.
     #[prost(message, optional, tag = "7")]
     pub last_use: ::core::option::Option<Use>,
 }
@@ -245,6 +246,9 @@ pub struct PartResponse {
     /// or its `last_use` here.
     #[prost(message, repeated, tag = "4")]
     pub leases: ::prost::alloc::vec::Vec<Lease>,
+    /// For `leases`: the time for which this member has recorded every renewal.
+    #[prost(uint64, tag = "5")]
+    pub recorded_milliseconds: u64,
 }
 /// Generated client implementations.
 #[cfg(feature = "grpc")]

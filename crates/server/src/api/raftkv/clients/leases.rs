@@ -54,7 +54,8 @@ pub(super) async fn list(
     let (parts, missing) = viewer.gather((selected, Duration::ZERO), |_| true).await?;
     // The members have read their clocks at different moments of the call.
     let skew_ms = start.elapsed().as_millis() as u64;
-    let complete_ms = parts.iter().map(|it| it.total).min().unwrap_or(0).saturating_sub(skew_ms);
+    let recorded_ms = parts.iter().map(|it| it.recorded_milliseconds).min();
+    let complete_ms = recorded_ms.unwrap_or(0).saturating_sub(skew_ms);
     add_users(&mut leases, parts.into_iter().flat_map(|it| it.leases));
     // An older grant may have been followed by a renewal that no member has in its table. Clients
     // would take such a lease for leaked, so its last use is reported as unknown.
@@ -137,7 +138,6 @@ async fn add_remaining_times(leases: &mut [pb::Lease]) {
 }
 
 /// Returns the users that have granted these leases at this member, and their last uses here.
-/// `total` is the number of milliseconds for which this member has recorded every renewal.
 pub(super) async fn known_here(
     service: Arc<MemberHandle>,
     pb::SelectedLeases { first, last, ids }: pb::SelectedLeases,
@@ -162,8 +162,8 @@ pub(super) async fn known_here(
                 ..Default::default()
             }));
         });
-        let total = member.lease_uses.complete_since().elapsed().as_millis() as u64;
-        pb::PartResponse { leases, total, ..Default::default() }
+        let recorded_milliseconds = member.lease_uses.complete_since().elapsed().as_millis() as u64;
+        pb::PartResponse { leases, recorded_milliseconds, ..Default::default() }
     };
     service.resources.executors.readers.run(Holder::default(), Length::Medium, read).await
 }
