@@ -54,8 +54,8 @@ pub(super) struct Pressure {
 
 impl Pressure {
     fn is_lowered(self, view: &View) -> bool {
-        let put = view.without_tombstones();
-        DIMENSIONS.into_iter().any(|of| of(put) > self.part(of, LOWERED_FROM))
+        let exceeds = |used| DIMENSIONS.iter().any(|of| of(used) > self.part(*of, LOWERED_FROM));
+        exceeds(self.used) && exceeds(view.without_tombstones())
     }
 
     fn part(self, of: Dimension, thousandths: u64) -> u64 {
@@ -152,6 +152,8 @@ pub(super) struct Fitting {
     /// The samples since NOSPACE was raised. Earlier ones would let an `undelete` that fills the
     /// store lose the history that it reads.
     undoable: Samples<{ UNDO_AGE.as_secs() }>,
+    /// Whether a lowered quota was seen since NOSPACE was raised. The alarm outlasts its correction.
+    was_lowered: bool,
     /// The uncompacted history before `next`, oldest first.
     stretches: VecDeque<Stretch>,
     /// The next change to read.
@@ -169,7 +171,7 @@ impl Fitting {
         self.recent.note(now, revision);
         match is_alarmed {
             true => self.undoable.note(now, revision),
-            false => self.undoable.0.clear(),
+            false => (self.undoable, self.was_lowered) = Default::default(),
         }
     }
 
@@ -183,25 +185,24 @@ impl Fitting {
     /// A quota that was lowered far below the store may be a mistake. It and the alarm count only
     /// after [`UNDO_AGE`], because NOSPACE can be undone and a compaction cannot.
     pub(super) fn pressure(
-        &self,
+        &mut self,
         now: Duration,
         view: &View,
         used: Footprint,
         quotas: impl IntoIterator<Item = Footprint>,
     ) -> Pressure {
-        let (is_alarmed, is_settled) =
-            (!self.undoable.0.is_empty(), self.undoable.old(now).is_some());
-        let none = Footprint { size: u64::MAX, memory: u64::MAX };
-        let mut pressure = Pressure { used, quotas: none, is_alarmed };
+        let is_settled = self.undoable.old(now).is_some();
+        let mut smallest = Footprint { size: u64::MAX, memory: u64::MAX };
         for quotas in quotas {
-            if !is_settled && (Pressure { quotas, ..pressure }).is_lowered(view) {
-                pressure.is_alarmed = false;
+            if !is_settled && (Pressure { used, quotas, is_alarmed: false }).is_lowered(view) {
+                self.was_lowered = true;
             } else {
-                pressure.quotas.size = pressure.quotas.size.min(quotas.size);
-                pressure.quotas.memory = pressure.quotas.memory.min(quotas.memory);
+                smallest.size = smallest.size.min(quotas.size);
+                smallest.memory = smallest.memory.min(quotas.memory);
             }
         }
-        pressure
+        let is_alarmed = !self.undoable.0.is_empty() && (is_settled || !self.was_lowered);
+        Pressure { used, quotas: smallest, is_alarmed }
     }
 
     /// Reads further changes. Returns the revision at which to compact now, if any.

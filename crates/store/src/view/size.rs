@@ -120,11 +120,12 @@ impl View {
         }
     }
 
-    /// Returns the least size and memory that the store has without its tombstones. Each of those
-    /// repeats the key of one other version.
+    /// Returns the size and the memory without the tombstones, if their keys have the mean length.
     pub fn without_tombstones(&self) -> Footprint {
-        let keys = self.history.sizes().key_bytes + VERSION_OVERHEAD * self.history.reachable();
-        let [size, memory] = [self.size(), self.memory()].map(|it| it.saturating_sub(keys / 2));
+        let count = self.history.deletions_from(self.first_after(self.compacted().max(0)));
+        let each = self.history.sizes().key_bytes / self.history.reachable().max(1);
+        let tombstones = count.saturating_mul(each + VERSION_OVERHEAD);
+        let [size, memory] = [self.size(), self.memory()].map(|it| it.saturating_sub(tombstones));
         Footprint { size, memory }
     }
 

@@ -125,11 +125,26 @@ fn quota_that_was_lowered_below_the_store_counts_after_an_hour_of_its_alarm() {
 }
 
 #[test]
-fn tombstones_beyond_the_quota_show_no_lowered_quota() {
+fn alarm_that_outlasts_the_correction_of_a_lowered_quota_costs_no_history() {
+    let (mut case, mut fitting) = (Case::new(), Fitting::default());
+    case.overwrite(40);
+    let (view, used) = (case.store.as_view(), case.pressure().used);
+    for (minute, size) in [(0, QUOTA / 10), (1, QUOTA / 10), (2, QUOTA)] {
+        let now = Duration::from_secs(60 * minute);
+        fitting.note(now, view.revision().0, true);
+        let pressure = fitting.pressure(now, view, used, [Footprint { size, ..OF_SIZE }]);
+        assert_eq!(fitting.target(now, view, pressure), None, "after {minute} min");
+    }
+}
+
+#[test]
+fn long_keys_beyond_the_quota_show_a_lowered_quota_unless_they_are_tombstones() {
     let mut case = Case::new();
     while case.percent() < 99 {
         case.put(format!("{:01000}", case.store.revision().0), 0);
     }
+    let quotas = Footprint { size: QUOTA / 10 * 8, ..OF_SIZE };
+    assert!(Pressure { quotas, ..case.pressure() }.is_lowered(case.store.as_view()));
     case.delete("0");
     assert!(case.percent() > 150 && !case.pressure().is_lowered(case.store.as_view()));
 }
