@@ -255,6 +255,11 @@ CASES: dict[str, tuple[int, list[Series], list[Series]]] = {
         ],
     ),
     "FollowStuckCopying": follow_state("copying", 60),
+    "FollowDetached": (
+        61,
+        [{"raftkv_follow_detached": 1}],
+        [{"raftkv_follow_detached": 0}, {"raftkv_follow_detached": "0 0 1x60"}],
+    ),
     "PromotionStuck": follow_state("promoting", 1),
     "Fenced": follow_state("fenced", 15),
 }

@@ -435,6 +435,14 @@ groups:
           summary: '{{ $labels.job }} is still copying its source.'
           runbook: docs/monitoring.md#alerts
 
+      - alert: RaftKvFollowDetached
+        expr: max by (job) (raftkv_follow_detached{job=~".*raft-kv.*"}) == 1
+        for: 60m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.job }} is still detached, so it does not protect its source.'
+          runbook: docs/monitoring.md#alerts
+
       - alert: RaftKvPromotionStuck
         expr: max by (job) (raftkv_follow_state{job=~".*raft-kv.*", state="promoting"}) == 1
         for: 1m

@@ -170,6 +170,7 @@ impl Page {
         self.labelled("raftkv_follow_lag_seconds", "The age of the oldest revision of the source that this member lacks.", &[], status.lag_milliseconds as f64 / 1000.0);
         self.gauge("raftkv_follow_source_revision", "The source's revision when it last responded, or 0.", status.source_revision as u64);
         self.gauge("raftkv_follow_verified_revision", "The last revision at which the keys equalled the source's, or 0.", status.verified_revision as u64);
+        self.gauge("raftkv_follow_detached", "1 if this cluster is a detached standby.", u64::from(status.detached_revision > 0));
         self.gauge("raftkv_follow_obstacles", "The obstacles that `follow status` shows at this member.", status.obstacles.len() as u64);
     }
 
