@@ -9,7 +9,6 @@ use crate::support::cluster::START_LIMIT;
 use crate::support::command::{assert_prints, stdout};
 use crate::support::http1::Http;
 use crate::support::ports::free_port;
-use crate::support::reports::sum;
 use crate::support::site::{Site, put};
 use crate::support::store::until;
 
@@ -63,8 +62,6 @@ fn detached_copy_accepts_writes_beside_its_source_until_one_command_attaches_it(
         assert!(of_copy["state"] == "detached" && of_copy["generation"] == before["generation"]);
         assert_ne!(of_copy["history"], before["history"]);
         assert!(after["standby_urls"][0].is_string(), "{after}");
-        let detached = |site: &Site| sum(&site.cluster.members[0], &["raftkv_follow_detached"]);
-        assert_eq!([&production, &copy].map(detached), [0.0, 1.0]);
 
         copy.succeeds("del key-a").await;
         assert_both_serve(&production, &copy).await;

@@ -207,6 +207,21 @@ fn metrics_show_the_source_and_its_failure() {
 }
 
 #[test]
+fn metric_shows_a_detached_standby_until_it_follows_again() {
+    block_on(async {
+        let source = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let follow = format!("--follow=http://{}", source.members[0].endpoint());
+        let own = Cluster::start(Kind::RaftKv, 1, &[&follow]).await;
+        until("it is verified", async || client(&own, "follow verify").await.status.success())
+            .await;
+        for (command, detached) in [("follow detach --yes", 1.0), ("follow restart --yes", 0.0)] {
+            stdout(client(&own, command).await);
+            assert_eq!(sum(&own.members[0], &["raftkv_follow_detached"]), detached, "{command}");
+        }
+    });
+}
+
+#[test]
 fn streams_of_one_user_share_the_reads_of_its_rights() {
     block_on(async {
         let metrics = Cluster::new(Kind::RaftKv, 1, &[]);
