@@ -58,8 +58,8 @@ pub struct HealthReport {
     /// restore; 0 if it had none, as in a snapshot of etcd.
     #[prost(fixed64, tag = "10")]
     pub origin_history: u64,
-    /// The revision at which it was taken. Without an identity, it is the revision
-    /// to which a restore has raised it, or 0.
+    /// The revision to which a restore has raised it. Otherwise the revision at
+    /// which it was taken, or 0 without an identity.
     #[prost(int64, tag = "11")]
     pub origin_revision: i64,
     /// Whether no client has changed anything since that restore.

@@ -28,7 +28,7 @@ use futures_util::future::select_all;
 use futures_util::stream::FuturesUnordered;
 use proto::members::{HealthReport, MemberHealth};
 use raft::Incarnation;
-use replica::Marks;
+use replica::{Ancestry, Marks};
 use std::cell::LazyCell;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, UNIX_EPOCH};
@@ -126,7 +126,8 @@ impl Execution<'_> {
         other
     }
 
-    /// Fails unless the `other` member was restored from the same data as this one, and at about its `term`.
+    /// Fails unless the `other` member was restored from the same data as this one, at about its
+    /// `term`, and beyond the revisions that this member's restore has found used.
     fn check_same_restore(
         &self,
         term: u64,
@@ -137,14 +138,24 @@ impl Execution<'_> {
             && other.members.iter().all(|it| it.name != self.config.name);
         let disk = FileDisk::open_read_only(&self.dir.files).ok();
         let own = disk.and_then(|it| replica::origin_of_newest(&it));
-        match own.zip(is_twin.then_some((other.origin_history, other.origin_revision))) {
-            Some((own, other)) if own == other => Ok(()),
-            Some(((_, own), (_, other))) => Err(self.exclude(&format!(
-                "another cluster runs at {url}, and was restored from other data (revision {other} \
-                 there, and {own} here)"
-            ))),
-            None => Err(self.exclude(&format!("another cluster runs at {url}"))),
-        }
+        let origins = own.zip(is_twin.then_some((other.origin_history, other.origin_revision)));
+        let Some((own, other)) = origins else {
+            return Err(self.exclude(&format!("another cluster runs at {url}")));
+        };
+        // With an archive, the other restore has passed the used revisions too. This member's
+        // revision is then higher if its restore has seen the other member's first uploads.
+        let difference = if !Ancestry::is_same_data(own, other) {
+            "from other data or with another --bump-revision"
+        } else if other.1 < own.1 && self.config.backup.is_none() {
+            "to revisions that may have been used before"
+        } else {
+            return Ok(());
+        };
+        Err(self.exclude(&format!(
+            "another cluster runs at {url}, and was restored {difference} (revision {} there, and \
+             {} here)",
+            other.1, own.1
+        )))
     }
 
     /// Looks at the other members. Releases the `sockets` if one is still silent after `hold`, and adds

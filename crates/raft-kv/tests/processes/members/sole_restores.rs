@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpSocket};
 
+use crate::support::archive::Archive;
 use crate::support::cluster::{Cluster, Kind, Member, wait_until_member_serves};
 use crate::support::command::{Run as _, client, put, raft_kv, stdout};
 use crate::support::distant;
@@ -101,7 +102,48 @@ async fn member_that_was_restored_from_other_data_does_not_join() {
     }
     cluster.members[0].start();
     wait_until_member_serves(&mut cluster.members[0]).await;
-    assert_refuses(&mut cluster.members[1], "other data (revision 2 there, and 3 here)").await;
+    let text = "from other data or with another --bump-revision (revision 1000000002 there, and \
+                1000000003 here)";
+    assert_refuses(&mut cluster.members[1], text).await;
+}
+
+/// Restores two members alone, of which only the `repeated` one has the directory of an earlier
+/// restore. Starts the first member.
+async fn restore_again(mut cluster: Cluster, repeated: usize) -> Cluster {
+    let source = Cluster::start(Kind::under_test(), 1, &[]).await;
+    let file = save(&source, "saved.db").await;
+    set_join(&mut cluster.members, Member::peer_url);
+    let member = &mut cluster.members[repeated];
+    restore_alone(member, &file);
+    member.start();
+    wait_until_member_serves(member).await;
+    member.terminate();
+    fs::rename(member.data_dir(), member.folder.join("data.old")).unwrap();
+    cluster.members.iter().for_each(|member| restore_alone(member, &file));
+    cluster.members[0].start();
+    wait_until_member_serves(&mut cluster.members[0]).await;
+    cluster
+}
+
+#[tokio::test]
+async fn restored_member_does_not_join_at_revisions_that_its_old_directory_has_used() {
+    let mut cluster = restore_again(Cluster::new(Kind::under_test(), 2, &[]), 1).await;
+    let text = "used before (revision 1000000001 there, and 2000000001 here)";
+    cluster.members[1].start();
+    cluster.members[1].says(text, 0).await;
+    assert!(!cluster.members[1].ends().await.success());
+}
+
+#[tokio::test]
+async fn restored_member_joins_at_a_higher_revision_or_with_an_archive() {
+    let folder = tempfile::tempdir().unwrap();
+    let with_archive = Archive::in_directory(folder.path()).cluster(2);
+    for (cluster, repeated) in [(Cluster::new(Kind::under_test(), 2, &[]), 0), (with_archive, 1)] {
+        let mut cluster = restore_again(cluster, repeated).await;
+        cluster.members[1].start();
+        cluster.wait_until_serving().await;
+        assert_eq!(stdout(client(&cluster, "member list").await).lines().count(), 2);
+    }
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@
 //! that does so, or else the first leader's mark, carries the random number that names it. A standby
 //! has the timeline of its source.
 
+use super::following::SKIPPED_REVISIONS;
 use bytes::Bytes;
 use hash64::Hasher;
 use prost::Message as _;
@@ -59,10 +60,17 @@ impl Ancestry {
         !self.0.ancestors.is_empty()
     }
 
-    /// Returns the previous timeline, and the last revision that this one has from it. Data without one
-    /// is known only by the `bump_revision` of its store.
+    /// Returns the previous timeline, and the revision at which this one began. Data without a
+    /// previous timeline is known only by the `bump_revision` of its store.
     pub fn origin(&self, bump_revision: i64) -> (u64, i64) {
-        self.0.ancestors.last().map_or((0, bump_revision), |it| (it.id, it.last_revision))
+        let previous = self.0.ancestors.last();
+        previous.map_or((0, bump_revision), |it| (it.id, it.last_revision.max(bump_revision)))
+    }
+
+    /// Returns whether two [origins](Ancestry::origin) are restores of the same data. A restore
+    /// that finds used revisions skips [`SKIPPED_REVISIONS`] several times.
+    pub fn is_same_data(one: (u64, i64), other: (u64, i64)) -> bool {
+        one.0 == other.0 && one.1.abs_diff(other.1).is_multiple_of(SKIPPED_REVISIONS as u64)
     }
 
     /// Returns whether this is the timeline with this identity, or has its revisions up to this

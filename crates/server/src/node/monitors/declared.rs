@@ -13,7 +13,9 @@ use crate::node::peers::calls::{health_at, progress_at};
 use crate::node::threads::inbox::NodeInbox;
 use crate::settings::Config;
 use raft::{Index, NodeId};
-use replica::{Ailment, Declared, Exclusion, HistoryRetention, Input, NodeEvent, Retention};
+use replica::{
+    Ailment, Ancestry, Declared, Exclusion, HistoryRetention, Input, NodeEvent, Retention,
+};
 use std::sync::Arc;
 use std::time::Duration;
 use tasks::join_few;
@@ -95,7 +97,7 @@ async fn yields_to(service: &MemberHandle, url: &Url) -> bool {
         && own.known_members.refoundings() == 1
         && own.status.applied == own.status.last.index
         && !own.may_have_writes
-        && origin == (other.origin_history, other.origin_revision)
+        && Ancestry::is_same_data(origin, (other.origin_history, other.origin_revision))
         && own.status.term.0.abs_diff(other.term) <= SAME_RESTORE_TERMS
         && other.members.iter().all(|it| it.name != service.config.name)
         && (!other.is_as_restored, other.members.len(), other.member_id)
