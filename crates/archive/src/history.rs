@@ -145,9 +145,10 @@ impl Archive {
     /// `report` is that of [`Archive::with_retries`].
     ///
     /// # Errors
-    /// When the archive cannot be listed in time.
+    /// When the archive cannot be listed in time, or is empty although it `was_used`.
     pub async fn highest_revision_at(
         location: Location,
+        was_used: bool,
         report: fn(&io::Error),
     ) -> io::Result<i64> {
         let highest = async {
@@ -156,7 +157,10 @@ impl Archive {
             archive.with_retries(report).highest_revision().await
         };
         let highest = tokio::time::timeout(OPTIONAL_TIMEOUT, highest).await;
-        highest.map_err(|_| io::Error::other("the archive does not respond"))?
+        match highest.map_err(|_| io::Error::other("the archive does not respond"))?? {
+            0 if was_used => Err(io::Error::other("it is empty, so its volume may not be mounted")),
+            highest => Ok(highest),
+        }
     }
 
     /// Lists the archive, and writes and removes an empty object outside of all histories.

@@ -74,11 +74,12 @@ impl ArchiveFlags {
     /// Returns the highest revision in the archive; 0 if none is named.
     ///
     /// # Errors
-    /// When it cannot be listed at once. A restore from a file must not wait for it.
-    pub async fn highest_revision(&self) -> Result<i64, String> {
+    /// When it cannot be listed at once, because a restore from a file must not wait for it. Also
+    /// when it is empty although it `was_used`.
+    pub async fn highest_revision(&self, was_used: bool) -> Result<i64, String> {
         let Some(url) = self.url() else { return Ok(0) };
         let location = parse_location(&url.to_string_lossy())?;
-        let highest = Archive::highest_revision_at(location.clone(), warn_of_retry).await;
+        let highest = Archive::highest_revision_at(location.clone(), was_used, warn_of_retry).await;
         highest.map_err(|error| format!("{location}: {error}"))
     }
 

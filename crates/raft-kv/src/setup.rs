@@ -141,7 +141,7 @@ pub fn run(command: Command, global: &cli::Global) -> ExitCode {
         Command::Revoke(options) => revocation::run(&options),
         Command::Rebuild(options) => rebuilding::run(&options),
         Command::CheckBackup { url, revision: true, .. } => {
-            block_on(ArchiveFlags::of(url).highest_revision()).map(|it| it.to_string())
+            block_on(ArchiveFlags::of(url).highest_revision(false)).map(|it| it.to_string())
         }
         Command::CheckBackup { url, unused, key_file, .. } => {
             install::check_backup(&url, unused, key_file.as_deref()).map(|()| String::new())

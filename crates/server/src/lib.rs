@@ -26,7 +26,7 @@ pub use datadir::rebuild::read_members_for_recovery;
 pub use datadir::scratch::cache as scratch_cache;
 pub use datadir::text_files::read_members;
 pub use member::new_cluster::{
-    check_all_stopped, force_new_cluster, running_members, unchecked_members,
+    check_all_stopped, force_new_cluster, running_members, unchecked_members, unchecked_revision,
 };
 pub use member::restore::RestoreTarget;
 pub use member::run::run;

@@ -137,7 +137,7 @@ fn force(
     };
     let on_loss = accepts_loss.then_some(&on_loss as _);
     // Even the directory of an intact sole voter may be a copy that lacks later writes.
-    let used = used_revisions::highest(best.path, block_on(options.archive.highest_revision()));
+    let used = used_revisions::highest(best.path, block_on(options.archive.highest_revision(true)));
     let bump = Bump { revisions: Some(options.bump_revision), used, ..Bump::default() };
     // An exit from here on could leave files of root's, which the member cannot open.
     Interrupt::catch()?;

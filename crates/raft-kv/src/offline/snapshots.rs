@@ -123,8 +123,9 @@ fn restore(mut options: Restore) -> Result<(), String> {
     let is_skipped = options.skip_hash_check == Some(true);
     let check = if is_skipped { HashCheck::Skipped } else { HashCheck::Required };
     let (dataset, time) = read_dataset(&options.file, check, target.data_dir())?;
+    // A new cluster that begins with a snapshot has an empty archive.
     let highest =
-        if target.is_bumped() { block_on(options.archive.highest_revision()) } else { Ok(0) };
+        if target.is_bumped() { block_on(options.archive.highest_revision(false)) } else { Ok(0) };
     target.write(dataset, &time, highest)
 }
 

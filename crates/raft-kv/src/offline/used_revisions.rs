@@ -22,7 +22,7 @@ impl Used {
     /// restore from other data, so that is only reported.
     pub fn in_archive(highest: Result<i64, String>) -> Used {
         let revision = highest.unwrap_or_else(|error| {
-            warn_unchecked(&format!("the archive's: {error}"));
+            warn_unchecked(&format!("the archive's ({error})"));
             0
         });
         Used { revision, directory: None }
@@ -74,8 +74,5 @@ fn read_in_thread(path: PathBuf) -> Receiver<Option<(i64, Identity)>> {
 }
 
 fn warn_unchecked(place: &str) {
-    cli::print_error(format_args!(
-        "Warning: cannot compare the revision with {place}. Check that the printed revision is \
-         above the last one that the cluster has used."
-    ));
+    cli::print_error(format_args!("Warning: {}.", server::unchecked_revision(place)));
 }

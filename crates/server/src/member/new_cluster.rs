@@ -122,16 +122,24 @@ pub(super) fn follow_flag(
     Ok(())
 }
 
-/// Returns the highest revision in the member's archive. An archive that cannot be listed must not
-/// prevent a recovery, so that is only logged.
+/// Returns the highest revision in the member's archive. An archive that is empty or cannot be
+/// listed must not prevent a recovery, so that is only logged.
 pub(super) async fn archived_revision(backup: Option<&BackupConfig>) -> i64 {
     let Some(backup) = backup else { return 0 };
     let report = |error: &io::Error| warn!(%error, "cannot list the archive; retrying");
-    let highest = Archive::highest_revision_at(backup.location.clone(), report).await;
+    let highest = Archive::highest_revision_at(backup.location.clone(), true, report).await;
     highest.unwrap_or_else(|error| {
-        warn!(%error, "cannot compare the revision with the archive's; check that the new revision is above the last one that the cluster has used");
+        warn!(%error, "{}", unchecked_revision("the archive's"));
         0
     })
+}
+
+/// Returns the warning for a `place` whose revisions a restore or recovery could not read.
+pub fn unchecked_revision(place: &str) -> String {
+    format!(
+        "cannot compare the revision with {place}; check that the new revision is above the last \
+         one that the cluster has used"
+    )
 }
 
 /// Returns a warning if other members have no known address, as after the loss of `MEMBERS`.

@@ -255,3 +255,28 @@ fn second_recovery_passes_the_revisions_that_the_first_has_archived() {
         assert_eq!(revision(&cluster).await, 2 * BILLION + 1);
     });
 }
+
+#[test]
+fn new_cluster_warns_of_an_empty_archive_but_snapshot_restore_does_not() {
+    const WARNING: &str = "cannot compare the revision with the archive's";
+    block_on(async {
+        let folder = tempfile::tempdir().unwrap();
+        let url = Archive::in_directory(folder.path()).url;
+        let variable = [format!("ETCD_BACKUP_URL={url}")];
+        let mut cluster = with_key(1).await;
+        let restore = with_flags(&save_and_stop(&mut cluster), &cluster.members[0]);
+        let member = &mut cluster.members[0];
+        wipe(member);
+        let restored = run(&variable, &restore).await;
+        assert_prints(&restored, true, &["Restored"]);
+        assert!(!String::from_utf8_lossy(&restored.stderr).contains(WARNING));
+        revision_at_start(member).await;
+
+        let recover = format!("recover --new-cluster {}", member.data_dir().display());
+        assert_prints(&run(&variable, &recover).await, true, &[WARNING, "it is empty"]);
+        member.set_flag("backup-url", &url);
+        member.flags.push("--force-new-cluster".into());
+        member.start();
+        member.says(WARNING, 0).await;
+    });
+}
