@@ -1,5 +1,6 @@
 //! Operators test a standby, and production does not notice.
 
+use proto::follow::{StandbyReport, StatusResponse};
 use raft_kv_client::{Get, Watch};
 
 use super::{FAIL_OVER, pair, pair_with, restore};
@@ -294,6 +295,22 @@ fn primary_that_is_restored_from_its_archive_still_lists_its_standby() {
         std::fs::remove_dir_all(member.data_dir()).unwrap();
         assert_prints(&archive.restore(member, "").await, true, &["Restored"]);
         primary.start();
+        assert_prints(&primary.run("status").await, false, &["no recent report"]);
+    });
+}
+
+#[test]
+fn detachment_report_of_an_older_release_leaves_the_standby_silent() {
+    block_on(async {
+        let (mut primary, _standby, _) = killed_pair().await;
+        primary.start();
+        put(&primary.bob(), "key-a", "serves").await;
+        let root = &primary.connections("root")[0];
+        let status: StatusResponse =
+            root.typed("/raftkv.follow.v1.Follow/Status", &()).await.unwrap();
+        let mut report = StandbyReport::default();
+        (report.cluster_id, report.has_left) = (status.standbys[0].cluster_id, true);
+        root.typed::<()>("/raftkv.follow.v1.Standbys/Report", &report).await.unwrap();
         assert_prints(&primary.run("status").await, false, &["no recent report"]);
     });
 }

@@ -55,8 +55,11 @@ pub const STANDBY_RPCS: &[Rpc] =
         let service = Arc::clone(service);
         call.respond_in_task(message, move |report: pb::StandbyReport| async move {
             check_urls(&report.client_urls)?;
-            let listed = Arc::clone(&service.published.load().cluster);
-            service.standby.standbys().note(report.cluster_id, &listed.following.standbys);
+            // Release 0.4.0 reports a detachment, which does not show that the standby follows.
+            if !report.has_left {
+                let listed = Arc::clone(&service.published.load().cluster);
+                service.standby.standbys().note(report.cluster_id, &listed.following.standbys);
+            }
             let served = follow::serve_report(&service.follow_host(), report).await;
             served.map(|()| pb::StandbyReportResponse::default())
         });
