@@ -323,6 +323,7 @@ impl Replica {
     fn findings(&self) -> Findings {
         Findings {
             quotas: self.space.limits.quotas(),
+            low_disk_bytes: self.space.low_disk_bytes(),
             disk: self.space.disk.level(),
             is_undersized: self.space.shortage(&self.context, &self.checkpoints).is_some(),
             has_checkpoint_failed: self.checkpoints.failure.is_some(),

@@ -62,6 +62,8 @@ pub(crate) struct Findings {
     pub(crate) disk: DiskLevel,
     /// This member's quotas, which its health report includes.
     pub(crate) quotas: Footprint,
+    /// See [`HealthReport::low_disk_bytes`].
+    pub(crate) low_disk_bytes: Option<u64>,
     /// Whether this member lacks the space to become a voter.
     pub(crate) is_undersized: bool,
     pub(crate) has_checkpoint_failed: bool,
@@ -135,6 +137,12 @@ impl Health {
     pub(crate) fn quotas_of_voters(&self, context: &Context) -> Vec<Footprint> {
         let voters = context.node.membership().voters().filter_map(|id| self.quotas.get(&id));
         voters.filter(|it| it.size > 0 && it.memory > 0).copied().collect()
+    }
+
+    /// Iterates over the sizes that fit on the low disks of the other voters.
+    pub(crate) fn low_disk_bytes_of_voters(&self, context: &Context) -> impl Iterator<Item = u64> {
+        let voters = context.node.membership().voters();
+        voters.filter_map(|id| self.peers.get(&id)?.1.low_disk_bytes)
     }
 
     /// Discards a peer's health report, because its process may have ended.
@@ -383,6 +391,7 @@ impl Health {
             following,
             heard,
             quotas: findings.quotas,
+            low_disk_bytes: findings.low_disk_bytes,
             declared,
             second: 0,
         };

@@ -27,6 +27,8 @@ pub struct HealthReport {
     pub heard: BTreeMap<NodeId, Index>,
     /// The member's quotas; 0 if its release does not report them.
     pub quotas: Footprint,
+    /// While the member's disk is low, the size into which the history must fit.
+    pub low_disk_bytes: Option<u64>,
     /// The facts that the member's driver has supplied.
     pub declared: Declared,
     /// In a message, the second of Unix time that begins next at the member. Otherwise 0.
@@ -75,7 +77,7 @@ impl HealthReport {
 
     /// Returns an upper bound of the encoded length.
     pub(crate) fn bytes(&self) -> usize {
-        20 * self.heard.len() + 160
+        20 * self.heard.len() + 172
     }
 
     pub(crate) fn encode(self) -> pb::Vitals {
@@ -102,6 +104,7 @@ impl HealthReport {
             has_root_password,
             quota_bytes: self.quotas.size,
             memory_quota_bytes: self.quotas.memory,
+            low_disk_bytes: self.low_disk_bytes.unwrap_or(0),
         }
     }
 
@@ -123,6 +126,7 @@ impl HealthReport {
             following: FollowingHealth { refuses_clients, lacks_source },
             heard: heard.map(|(id, index)| (NodeId(id), Index(index))).collect(),
             quotas: Footprint { size: report.quota_bytes, memory: report.memory_quota_bytes },
+            low_disk_bytes: Some(report.low_disk_bytes).filter(|it| *it > 0),
             declared: Declared { retention, compaction, reservation, is_split, has_root_password },
             second: report.second,
         }

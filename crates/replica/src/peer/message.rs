@@ -408,6 +408,7 @@ mod tests {
                 priority: 100,
                 heard: [(to, Index(6))].into(),
                 quotas: store::Footprint { size: u64::MAX, memory: u64::MAX - 1 },
+                low_disk_bytes: Some(12),
                 declared: crate::Declared {
                     retention: crate::Retention { seconds: 8, bases_min: 9 },
                     compaction: 10,

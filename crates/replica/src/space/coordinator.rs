@@ -71,7 +71,7 @@ impl Space {
             transfer_at: None,
             compaction: AutoCompaction::new(limits.retention),
             agreed_compaction: AutoCompaction::new(limits.retention),
-            fitting: Fitting::default(),
+            fitting: Fitting::new(limits.retention.is_some()),
             fitted: None,
             tick,
             lagging: BTreeMap::new(),
@@ -89,6 +89,11 @@ impl Space {
     pub(super) fn quota(&self, context: &Context) -> Quota {
         let store = context.state.store();
         Quota::new(self.limits.quota_for(store.size(), store.memory()))
+    }
+
+    /// Returns the size into which the history must fit, while this member's disk is low.
+    pub(crate) fn low_disk_bytes(&self) -> Option<u64> {
+        self.limits.volume_share_bytes.filter(|_| self.disk.level() >= DiskLevel::Low)
     }
 
     /// Returns whether this member has made the last compaction, because the history filled the store.
@@ -299,11 +304,8 @@ impl Space {
         let memory = u128::from(view.memory()) * u128::from(size) / u128::from(view.size());
         let used = Footprint { size, memory: memory as u64 };
         let quotas = health.quotas_of_voters(context).into_iter().chain([self.limits.quotas()]);
-        let mut pressure = self.fitting.pressure(now, view, used, quotas);
-        if self.strictest_disk(context) >= DiskLevel::Low {
-            let share = self.limits.volume_share_bytes.unwrap_or(u64::MAX);
-            pressure.quotas.size = pressure.quotas.size.min(share);
-        }
+        let low_disk_bytes = health.low_disk_bytes_of_voters(context).chain(self.low_disk_bytes());
+        let pressure = self.fitting.pressure(now, view, used, quotas, low_disk_bytes.min());
         self.fitting.target(now, view, pressure)
     }
 

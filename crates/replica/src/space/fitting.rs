@@ -21,9 +21,11 @@ const TICK_CHANGES_MAX: usize = 16 << 10;
 // These are thousandths of a quota.
 /// The use from which the leader reads the history, so that it is ready in time.
 const READ_FROM: u64 = 500;
-/// The bounds of the use beyond which it compacts.
+/// The bounds of the use beyond which it compacts. Only history that a retention asks for may reach
+/// four fifths, from which operators are warned.
 const HIGH_MIN: u64 = 700;
-const HIGH_MAX: u64 = 900;
+const HIGH_MAX: u64 = 780;
+const RETAINED_HIGH_MAX: u64 = 900;
 /// The history that may stay beside the live keys, within those bounds.
 const HISTORY: u64 = 300;
 /// The use without tombstones beyond which a quota must have been lowered, because puts stop at it.
@@ -148,6 +150,7 @@ impl<const SECONDS: u64> Samples<SECONDS> {
 /// knows the ages. Only the leader of a store that is half full reads the changes.
 #[derive(Debug, Default)]
 pub(super) struct Fitting {
+    has_retention: bool,
     recent: Samples<{ AGE_MIN.as_secs() }>,
     /// The samples since NOSPACE was raised. Earlier ones would let an `undelete` that fills the
     /// store lose the history that it reads.
@@ -161,12 +164,16 @@ pub(super) struct Fitting {
 }
 
 impl Fitting {
+    pub(super) fn new(has_retention: bool) -> Fitting {
+        Fitting { has_retention, ..Fitting::default() }
+    }
+
     /// Notes the store's revision, and whether a quota has raised NOSPACE, at the time `now` since
     /// the start.
     pub(super) fn note(&mut self, now: Duration, revision: i64, is_alarmed: bool) {
         // A standby has discarded its copy.
         if self.recent.0.back().is_some_and(|(_, last)| revision < *last) {
-            *self = Fitting::default();
+            *self = Fitting::new(self.has_retention);
         }
         self.recent.note(now, revision);
         match is_alarmed {
@@ -180,7 +187,8 @@ impl Fitting {
         (self.stretches, self.next) = Default::default();
     }
 
-    /// Returns the pressure of the smallest of the voters' `quotas`.
+    /// Returns the pressure of the smallest of the voters' `quotas`, or of the size that fits on their
+    /// low disks.
     ///
     /// A quota that was lowered far below the store may be a mistake. It and the alarm count only
     /// after [`UNDO_AGE`], because NOSPACE can be undone and a compaction cannot.
@@ -190,9 +198,10 @@ impl Fitting {
         view: &View,
         used: Footprint,
         quotas: impl IntoIterator<Item = Footprint>,
+        low_disk_bytes: Option<u64>,
     ) -> Pressure {
         let is_settled = self.undoable.old(now).is_some();
-        let mut smallest = Footprint { size: u64::MAX, memory: u64::MAX };
+        let mut smallest = Footprint { size: low_disk_bytes.unwrap_or(u64::MAX), memory: u64::MAX };
         for quotas in quotas {
             if !is_settled && (Pressure { used, quotas, is_alarmed: false }).is_lowered(view) {
                 self.was_lowered = true;
@@ -262,7 +271,8 @@ impl Fitting {
             return None;
         }
         let live = used.saturating_sub(self.stretches.iter().map(|it| it.freed(of)).sum());
-        let high = live.saturating_add(part(HISTORY)).clamp(part(HIGH_MIN), part(HIGH_MAX));
+        let high_max = if self.has_retention { RETAINED_HIGH_MAX } else { HIGH_MAX };
+        let high = live.saturating_add(part(HISTORY)).clamp(part(HIGH_MIN), part(high_max));
         let (end, tombstones) = self.last_deletes(of, pressure, settled);
         if used.saturating_sub(tombstones) <= high && !pressure.is_alarmed {
             return None;

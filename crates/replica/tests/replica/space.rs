@@ -432,6 +432,26 @@ fn history_that_fills_a_disk_before_the_quota_is_compacted_unless_other_files_fi
 }
 
 #[test]
+fn history_is_fitted_into_the_smaller_volume_of_a_follower() {
+    let volume = |share| SpaceLimits { volume_share_bytes: Some(share), ..RESERVE };
+    let (mut cluster, leader) = cluster_with(3, volume(2_000_000), 1 << 20);
+    let follower = cluster.follower();
+    cluster.crash(follower, || true);
+    cluster.space = volume(200_000);
+    cluster.start(follower);
+    cluster.connect_all();
+    disk(&cluster, follower).set_capacity(Some(1 << 20));
+    for _ in 0..400 {
+        write(&mut cluster, leader, put("key", &"v".repeat(3000)));
+        cluster.tick(1);
+    }
+    cluster.tick(3000);
+    assert_eq!(cluster.leader(), Some(leader));
+    assert!(cluster.life(leader).published.view.compacted() > 0);
+    assert!(is_applied(&write(&mut cluster, leader, put("key", ""))));
+}
+
+#[test]
 fn member_keeps_log_space_for_restarts_when_another_program_takes_all_that_is_freed() {
     let (mut cluster, leader) =
         cluster_with(1, SpaceLimits { reserve_bytes: 1 << 20, ..NO_LIMITS }, 1 << 20);

@@ -300,6 +300,9 @@ pub struct Vitals {
     /// It has --root-password.
     #[prost(bool, tag = "19")]
     pub has_root_password: bool,
+    /// While its disk is low, the size into which the history must fit; otherwise 0.
+    #[prost(uint64, tag = "20")]
+    pub low_disk_bytes: u64,
 }
 /// From the leader to a member that has no vote, or that is leaving.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

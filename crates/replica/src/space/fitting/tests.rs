@@ -11,12 +11,14 @@ struct Case {
     store: Store,
     quotas: Footprint,
     is_alarmed: bool,
+    has_retention: bool,
 }
 
 impl Case {
     fn new() -> Case {
         let costs = CostLimits { long_value_bytes_min: Some(512), ..CostLimits::default() };
-        Case { store: Store::with_cost_limits(costs.sliced()), quotas: OF_SIZE, is_alarmed: false }
+        let store = Store::with_cost_limits(costs.sliced());
+        Case { store, quotas: OF_SIZE, is_alarmed: false, has_retention: false }
     }
 
     fn put(&mut self, key: String, bytes: usize) {
@@ -53,7 +55,7 @@ impl Case {
     }
 
     fn target_up_to(&self, old: i64) -> Option<i64> {
-        let mut fitting = Fitting::default();
+        let mut fitting = Fitting::new(self.has_retention);
         fitting.note(Duration::ZERO, old, self.is_alarmed);
         let mut ticks = 0..=self.store.revision().0 / TICK_CHANGES_MAX as i64;
         ticks.find_map(|_| fitting.target(AGE_MIN, self.store.as_view(), self.pressure()))
@@ -81,9 +83,11 @@ fn history_beyond_seven_tenths_is_cut_to_six() {
 }
 
 #[test]
-fn history_of_three_tenths_stays_beside_live_keys_while_a_tenth_is_free() {
-    for (live, high) in [(40, 70), (50, 80), (65, 90)] {
-        let mut case = Case::new();
+fn history_of_three_tenths_stays_beside_live_keys_but_causes_no_warning_without_a_retention() {
+    for (live, has_retention, high) in
+        [(40, true, 70), (50, true, 80), (65, true, 90), (45, false, 75), (65, false, 78)]
+    {
+        let mut case = Case { has_retention, ..Case::new() };
         case.add_keys("live", live);
         case.overwrite(high - 1);
         assert_eq!(case.fit(), None, "beside {live} %");
@@ -117,7 +121,7 @@ fn quota_that_was_lowered_below_the_store_counts_after_an_hour_of_its_alarm() {
             let now = Duration::from_secs(60 * minute);
             fitting.note(now, case.store.revision().0, *minute < alarmed_until);
             let (view, used) = (case.store.as_view(), case.pressure().used);
-            let pressure = fitting.pressure(now, view, used, quotas.iter().copied());
+            let pressure = fitting.pressure(now, view, used, quotas.iter().copied(), None);
             fitting.target(now, view, pressure).is_some()
         });
         assert_eq!(minute, expected, "{quotas:?}");
@@ -132,7 +136,7 @@ fn alarm_that_outlasts_the_correction_of_a_lowered_quota_costs_no_history() {
     for (minute, size) in [(0, QUOTA / 10), (1, QUOTA / 10), (2, QUOTA)] {
         let now = Duration::from_secs(60 * minute);
         fitting.note(now, view.revision().0, true);
-        let pressure = fitting.pressure(now, view, used, [Footprint { size, ..OF_SIZE }]);
+        let pressure = fitting.pressure(now, view, used, [Footprint { size, ..OF_SIZE }], None);
         assert_eq!(fitting.target(now, view, pressure), None, "after {minute} min");
     }
 }
