@@ -131,10 +131,9 @@ pub(crate) async fn revoke_of_user(
     all: bool,
 ) -> Result<(), Failure> {
     let (out, client) = (Output::new(session)?, session.client()?);
-    let (of_all_users, _) = read(&client, LeasesRequest::default()).await?;
-    let without_user = of_all_users.into_iter().filter(|it| it.user.is_empty()).count();
-    let request = LeasesRequest { user: user.to_owned().into(), ..LeasesRequest::default() };
-    let (leases, missing) = read(&client, request).await?;
+    let (mut leases, missing) = read(&client, LeasesRequest::default()).await?;
+    let without_user = leases.iter().filter(|it| it.user.is_empty()).count();
+    leases.retain(|it| it.user == user);
     if !all && report_missing(&missing).is_err() {
         return Err(Failure::error(
             "revoked no lease, because a missing member may be renewing it",
