@@ -63,6 +63,16 @@ async function startWithUsers(t, size = 1) {
   return cluster;
 }
 
+/** Triples the TTLs in responses, so that leases seem past half of theirs. @param {Page} page */
+async function ageLeases(page) {
+  await alter(page, "clients/leases", (json) => {
+    for (const lease of json.leases ?? []) lease.ttl *= 3;
+  });
+  await alter(page, "lease/timetolive", (json) => {
+    json.grantedTTL *= 3;
+  });
+}
+
 /** @param {Page} page @param {string} text */
 const row = (page, text) => page.locator("tr", { hasText: text }).first();
 
@@ -156,6 +166,7 @@ test("revocation of leaked leases spares used, renewed and other users' leases",
   kept.push(await (await connect(t, member, "a", "anna")).lease());
   const page = await openConsole(t, member.url, "leases");
   await logIn(page, "root");
+  await ageLeases(page);
   await see(page, "tr", /^anna34310Revoke leaked$/);
   const button = page.locator("tr", { hasText: /^anna/ }).getByRole("button");
 
@@ -165,7 +176,7 @@ test("revocation of leaked leases spares used, renewed and other users' leases",
   await button.click();
   await see(page, "dialog", /member m9 are missing.*none counts as leaked/);
   await confirm(page, "Close");
-  await page.unrouteAll({ behavior: "wait" });
+  await ageLeases(page);
 
   await button.click();
   await see(page, "dialog h2", "Revoke 31 leaked leases?");
@@ -186,10 +197,27 @@ test("lease without a known last use counts as unknown, not as leaked", async (t
   const page = await openConsole(t, member.url, "load");
   await logIn(page, "root");
   await alter(page, "clients/leases", (json) => {
-    Object.assign(json.leases[0], { last_use: undefined, remaining: 500 });
+    Object.assign(json.leases[0], { last_use: undefined, remaining: 100 });
   });
   await go(page, "leases");
   await see(page, "tr", /^anna101$/);
+});
+
+test("lease of a closed connection counts as leaked only after half of its TTL", async (t) => {
+  const cluster = await startWithUsers(t);
+  const [member] = cluster.members;
+  const anna = await connect(t, member, "a", "anna");
+  for (let count = 0; count < 3; count++) await anna.lease();
+  const page = await openConsole(t, member.url, "load");
+  await logIn(page, "root");
+  await alter(page, "clients/leases", (json) => {
+    for (const [at, remaining] of [590, 300, 299].entries()) {
+      json.leases[at].remaining = remaining;
+      json.leases[at].last_use.is_open = false;
+    }
+  });
+  await go(page, "leases");
+  await see(page, "tr", /^anna310Revoke leaked$/);
 });
 
 test("restricted user sees only its own connections and leases", async (t) => {
@@ -207,6 +235,7 @@ test("restricted user sees only its own connections and leases", async (t) => {
     assert.doesNotMatch(await page.locator("main").innerText(), /other-agent|\bben\b|denied/);
   }
   anna.close();
+  await ageLeases(page);
   await press(page, "Revoke leaked");
   await confirm(page, "Revoke 1 leaked lease");
   await seeNo(page, "tr", "own-agent");

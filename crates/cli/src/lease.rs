@@ -31,8 +31,8 @@ pub(crate) async fn run(session: &Session, command: Lease) -> Result<(), Failure
             let granted = session.client()?.grant_lease(ttl).await.map_err(failed("grant"))?;
             session.print(Response::Grant(&granted).render(style)?)
         }
-        Lease::Revoke(Revoke { of_user: Some(user), all, .. }) => {
-            leases::revoke_of_user(session, &user, all).await
+        Lease::Revoke(Revoke { of_user: Some(user), all, older_than, .. }) => {
+            leases::revoke_of_user(session, &user, all, older_than).await
         }
         Lease::Revoke(Revoke { args, .. }) => {
             let id = lease_id(&args, "lease revoke command needs 1 argument")?;

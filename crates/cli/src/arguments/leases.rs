@@ -38,8 +38,8 @@ pub enum Lease {
   raft-kv lease revoke 694d77aa9e38260f
   raft-kv lease revoke --of-user billing       revoke the leases that this user has leaked
 
-A lease counts as leaked if it has no keys, is at least 2 s old, was never renewed, and the
-connection that granted it is closed."
+A lease counts as leaked if it has no keys, was never renewed, is older than half of its TTL,
+and the connection that granted it is closed."
 )]
 pub struct Revoke {
     /// Lease ID, in hexadecimal
@@ -51,6 +51,10 @@ pub struct Revoke {
     /// With --of-user, revoke all leases of the user, and thereby delete their keys and locks
     #[arg(long, requires = "of_user", conflicts_with = "args")]
     pub(crate) all: bool,
+    /// With --of-user, count a lease as leaked after this time (at least 2s), not after half of its TTL
+    #[arg(long, value_name = "DURATION", value_parser = parse_seconds, requires = "of_user",
+        conflicts_with_all = ["args", "all"])]
+    pub(crate) older_than: Option<i64>,
 }
 
 #[derive(Args, Clone, Debug)]

@@ -14,7 +14,7 @@ use crate::json::Object;
 use crate::progress::Progress;
 use crate::session::Session;
 
-/// A younger lease may be about to get its first key.
+/// A younger lease may be about to get its first key, whatever `--older-than` says.
 const LEAKED_SECONDS_MIN: i64 = 2;
 /// The revocations that are in flight at a time.
 const REVOCATIONS_MAX: usize = 64;
@@ -60,7 +60,7 @@ pub(crate) async fn print_table(out: &Output<'_>, user: String) -> Result<(), Fa
     for lease in &leases {
         let [all, leaked, unknown] = by_user.entry(&lease.user).or_default();
         *all += 1;
-        *leaked += usize::from(is_leaked(lease));
+        *leaked += usize::from(is_leaked(lease, None));
         *unknown += usize::from(is_unknown(lease));
     }
     let mut users = Vec::from_iter(by_user);
@@ -109,14 +109,18 @@ pub(super) fn with_lease(object: Object, lease: &Lease) -> Object {
         .optional("lastUse", last_use)
 }
 
-/// Returns whether a lease has no keys, is not new, was never renewed, and has lost the connection
-/// that granted it. A healthy client may wait for a third of the TTL before its first renewal, and
-/// again before it renews on a new connection.
-fn is_leaked(lease: &Lease) -> bool {
-    let may_be_used = lease.last_use.as_ref().is_none_or(|it| it.is_renewal || it.is_open);
+/// Returns whether a lease is idle, and older than these seconds or else than half of its TTL. By
+/// then its first renewal is overdue, because clients renew after a third of the TTL.
+fn is_leaked(lease: &Lease, older_than: Option<i64>) -> bool {
+    let seconds_min = older_than.unwrap_or(lease.ttl / 2).max(LEAKED_SECONDS_MIN);
     // The remaining seconds are rounded down.
-    let is_old = lease.remaining >= 0 && lease.ttl - lease.remaining > LEAKED_SECONDS_MIN;
-    lease.key_count == 0 && !may_be_used && is_old
+    is_idle(lease) && lease.remaining >= 0 && lease.ttl - lease.remaining > seconds_min
+}
+
+/// Returns whether a lease has no keys, was never renewed, and has lost the connection that granted
+/// it. Its program may still use it on another connection.
+fn is_idle(lease: &Lease) -> bool {
+    lease.key_count == 0 && lease.last_use.as_ref().is_some_and(|it| !it.is_renewal && !it.is_open)
 }
 
 /// Returns whether a lease has no keys and no known last use, so that it may be leaked or healthy.
@@ -129,18 +133,18 @@ pub(crate) async fn revoke_of_user(
     session: &Session,
     user: &str,
     all: bool,
+    older_than: Option<i64>,
 ) -> Result<(), Failure> {
     let (out, client) = (Output::new(session)?, session.client()?);
     let (mut leases, missing) = read(&client, LeasesRequest::default()).await?;
     let without_user = leases.iter().filter(|it| it.user.is_empty()).count();
     leases.retain(|it| it.user == user);
     if !all && report_missing(&missing).is_err() {
-        return Err(Failure::error(
-            "revoked no lease, because a missing member may be renewing it",
-        )
-        .with_hint("Retry when all members respond, or revoke single leases by their IDs."));
+        let text = "revoked no lease, because a missing member may be renewing it";
+        let hint = "Retry when all members respond, or revoke single leases by their IDs.";
+        return Err(Failure::error(text).with_hint(hint));
     }
-    let mut selected = leases.iter().filter(|it| all || is_leaked(it));
+    let mut selected = leases.iter().filter(|it| all || is_leaked(it, older_than));
     let (total, mut revoked, mut done) = (selected.clone().count() as u64, 0, 0);
     let (mut calls, mut progress) = (JoinSet::new(), Progress::without_size("revoking"));
     loop {
@@ -155,13 +159,21 @@ pub(crate) async fn revoke_of_user(
         progress.set(done, total);
     }
     drop(progress);
-    let unknown = leases.iter().filter(|it| !all && is_unknown(it)).count();
+    let kept = leases.iter().filter(|it| !all && !is_leaked(it, older_than));
+    let too_new = kept.clone().filter(|it| is_idle(it)).count();
+    let unknown = kept.filter(|it| is_unknown(it)).count();
     let text = |_: &()| {
         let (known, user) = (leases.len(), cell(&out, user));
         let mut text = format!("Revoked {revoked} of the {known} known leases of the user {user}.");
         if !all && revoked < known {
             text += " The others may be in use.\nIf a process still leaks leases, stop it or close \
                      its connection first.";
+        }
+        if too_new > 0 {
+            text += &format!(
+                "\nUnused leases kept because they are too new: {too_new}. If no program will use \
+                 them, revoke them with --older-than 2s."
+            );
         }
         if unknown > 0 {
             text += &format!(
@@ -179,7 +191,7 @@ pub(crate) async fn revoke_of_user(
     };
     out.rows(&[()], text, |()| {
         let object = Object::default().field("revoked", revoked).field("leases", leases.len());
-        object.field("unknown", unknown).field("withoutUser", without_user)
+        object.field("tooNew", too_new).field("unknown", unknown).field("withoutUser", without_user)
     })?;
     report_missing(&missing)
 }

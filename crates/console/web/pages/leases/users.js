@@ -21,12 +21,17 @@ import { button, card, errorNotice, meter, muted, table } from "../../ui/widgets
 const LEAKED_SECONDS_MIN = 2;
 
 const LEAKED =
-  "A leaked lease has no keys, is not new, was never renewed, and its connection is closed. " +
+  "A leaked lease has no keys, was never renewed, is older than half of its TTL, " +
+  "and its connection is closed. " +
   "A lease without keys counts as unknown, and is kept, if the members do not know its last use.";
 
-/** @param {{ grantedSeconds: number, remainingSeconds: number }} lease */
+/**
+ * Clients renew after a third of the TTL, so the first renewal of an old lease is overdue.
+ * @param {{ grantedSeconds: number, remainingSeconds: number }} lease
+ */
 const isOld = ({ grantedSeconds, remainingSeconds }) =>
-  remainingSeconds >= 0 && grantedSeconds - remainingSeconds > LEAKED_SECONDS_MIN;
+  remainingSeconds >= 0 &&
+  grantedSeconds - remainingSeconds > Math.max(Math.floor(grantedSeconds / 2), LEAKED_SECONDS_MIN);
 
 /** @param {UsedLease} lease */
 const isUnknown = (lease) => lease.keys === 0 && !lease.lastUse;

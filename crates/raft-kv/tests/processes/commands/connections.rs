@@ -17,6 +17,9 @@ use crate::support::reports::records_until;
 use crate::support::store::{Watch, all_keys, grant, renew, until};
 use crate::support::teams::{self, PASSWORD, as_root, login, run_as};
 
+/// Revokes the leaked leases of the user `a` without waiting for half of their TTL.
+const REVOKE_EARLY: &str = "lease revoke --of-user a --older-than 2s";
+
 async fn three_members() -> Cluster {
     let cluster = Cluster::start(Kind::RaftKv, 3, &["--bcrypt-cost=4"]).await;
     teams::add(&cluster).await;
@@ -180,8 +183,8 @@ async fn revocation_of_leaked_leases_spares_those_in_use_and_those_of_other_user
     assert_eq!(field(&all, "user"), ["a", "a", "a", "a", "a", "b", "a"]);
     assert_eq!((&all[1]["ttl"], &all[1]["keys"]), (&json!(3600), &json!(1)));
     until_no_lease_is_new(&cluster).await;
-    assert_prints(&run_as(&cluster, "b", "lease revoke --of-user a").await, true, &["0 of the 0"]);
-    assert!(as_root(&cluster, "lease revoke --of-user a").await.contains("Revoked 3 of the 6"));
+    assert_prints(&run_as(&cluster, "b", REVOKE_EARLY).await, true, &["0 of the 0"]);
+    assert!(as_root(&cluster, REVOKE_EARLY).await.contains("Revoked 3 of the 6"));
     let ids = async || {
         let all = rows(&cluster, "root", "lease list --long").await;
         field(&all, "lease").concat().replace('0', "")
@@ -196,6 +199,21 @@ async fn revocation_of_leaked_leases_spares_those_in_use_and_those_of_other_user
 }
 
 #[tokio::test]
+async fn revocation_keeps_a_lease_of_a_closed_connection_until_its_first_renewal_is_overdue() {
+    let cluster = teams::start(&[]).await;
+    grant_and_close(&cluster, 1).await;
+    until_no_lease_is_new(&cluster).await;
+    let output = run_as(&cluster, "root", "lease revoke --of-user a").await;
+    assert_prints(&output, true, &["Revoked 0 of the 1", "too new: 1."]);
+
+    stdout(run_as(&cluster, "a", "lease grant 16").await);
+    let revoke = async || as_root(&cluster, "lease revoke --of-user a").await;
+    until("the overdue lease is revoked", async || revoke().await.contains("Revoked 1 of the 2"))
+        .await;
+    renew(&login(&cluster.members[0], "a").await).await;
+}
+
+#[tokio::test]
 async fn revocation_after_a_restart_keeps_and_counts_leases_with_forgotten_uses() {
     let mut cluster = three_members().await;
     grant_and_close(&cluster, 1).await;
@@ -207,12 +225,12 @@ async fn revocation_after_a_restart_keeps_and_counts_leases_with_forgotten_uses(
     let is_complete = async || run_as(&cluster, "root", "lease list --long").await.status.success();
     until("all members respond", is_complete).await;
     until_no_lease_is_new(&cluster).await;
-    let output = run_as(&cluster, "root", "lease revoke --of-user a").await;
+    let output = run_as(&cluster, "root", REVOKE_EARLY).await;
     assert_prints(&output, true, &["Revoked 0 of the 1", "last use is unknown: 1."]);
 
     grant_and_close(&cluster, 3).await;
     until_no_lease_is_new(&cluster).await;
-    assert!(as_root(&cluster, "lease revoke --of-user a").await.contains("Revoked 1 of the 2"));
+    assert!(as_root(&cluster, REVOKE_EARLY).await.contains("Revoked 1 of the 2"));
     let output = run_as(&cluster, "root", "lease revoke --of-user a --all").await;
     assert_prints(&output, true, &["Revoked 1 of the 1", "no known user: 1."]);
 }
@@ -230,7 +248,8 @@ async fn revocation_with_a_full_table_keeps_leases_with_dropped_uses() {
     until_no_lease_is_new(&cluster).await;
     let table = as_root(&cluster, "lease list --of-user a").await;
     let counts: Vec<_> = table.lines().last().unwrap().split_whitespace().collect();
-    assert_eq!(counts, ["a", "2521", "1", "1261"]);
+    assert_eq!(counts, ["a", "2521", "0", "1261"]);
+    assert!(as_root(&cluster, "lease revoke --of-user a").await.contains("too new: 1."));
 
     // The last renewal is dropped, so lease 1 no longer counts as never renewed either.
     let (requests, sent) = unbounded_channel();
@@ -240,7 +259,7 @@ async fn revocation_with_a_full_table_keeps_leases_with_dropped_uses() {
     drop(requests);
     let mut renewals = a.stream("/etcdserverpb.Lease/LeaseKeepAlive", sent).await.unwrap();
     while renewals.message().await.unwrap().is_some() {}
-    let output = run_as(&cluster, "root", "lease revoke --of-user a").await;
+    let output = run_as(&cluster, "root", REVOKE_EARLY).await;
     assert_prints(&output, true, &["Revoked 0 of the 2521", "last use is unknown: 2."]);
     assert!(as_root(&cluster, "lease revoke --of-user a --all").await.contains("Revoked 2521"));
 }

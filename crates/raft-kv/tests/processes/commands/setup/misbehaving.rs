@@ -178,8 +178,9 @@ async fn guide_names_and_stops_five_processes() {
         identify_and_kill(&site, first, detail, process);
     }
     assert!(step(&site, "raft-kv lease list --of-user", None).contains("(closed)"));
+    assert!(step(&site, "raft-kv lease revoke --of-user", None).contains("too new: 300."));
     until("the leaked leases are revoked", async || {
-        step(&site, "raft-kv lease revoke --of-user", None);
+        step(&site, "raft-kv lease revoke --older-than", None);
         step(&site, "raft-kv lease list --of-user", None).lines().count() < 10
     })
     .await;
