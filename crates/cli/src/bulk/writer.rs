@@ -34,6 +34,11 @@ impl Write {
         self.value.as_ref().map_or(0, |value| self.key.len() + value.len())
     }
 
+    /// Returns about the bytes that the write takes in a request. The compare repeats the key.
+    pub(crate) fn size(&self) -> usize {
+        2 * self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
+    }
+
     /// Returns the operation without its condition. A put attaches the key to `lease`.
     pub(crate) fn op(&self, lease: i64) -> Op {
         match &self.value {
@@ -136,7 +141,7 @@ impl<'a> Writer<'a> {
     fn batch_len(&self, writes: &[Write], keys_max: usize) -> usize {
         let mut bytes = 0;
         let fits = |write: &&Write| {
-            bytes += size(std::slice::from_ref(write));
+            bytes += write.size();
             bytes <= self.bytes_max
         };
         writes.iter().take(keys_max.min(self.keys_max)).take_while(fits).count().max(1)
@@ -153,7 +158,7 @@ impl<'a> Writer<'a> {
             (Refusal::Denied, [_]) => "use a user who may write these keys",
             (Refusal::TooLarge, [write]) => &format!(
                 "restart the members with --max-request-bytes={}",
-                size(std::slice::from_ref(write)) + (4 << 10)
+                write.size() + (4 << 10)
             ),
             (Refusal::TooManyOps, [_]) => "raise the members' --max-txn-ops",
             (Refusal::TooLarge, _) => {
@@ -237,10 +242,6 @@ impl Refusal {
     }
 }
 
-/// Returns about the bytes that writes take in a request. The compare repeats the key.
 fn size(writes: &[Write]) -> usize {
-    writes
-        .iter()
-        .map(|write| 2 * write.key.len() + write.value.as_ref().map_or(0, Bytes::len))
-        .sum()
+    writes.iter().map(Write::size).sum()
 }
