@@ -16,6 +16,7 @@ use crate::support::archive::{Archive, until_archived};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member};
 use crate::support::command::{Run as _, assert_prints, put, raft_kv, stdout};
+use crate::support::members::is_refused;
 use crate::support::ports::free_port;
 use crate::support::store::until;
 
@@ -29,7 +30,7 @@ const VOLATILE_FIELDS: [&str; 4] = ["raft_term", "clientURLs", "Endpoint", "ttl"
 const ROOT: &str = "--user=root:secret";
 
 /// The releases that have a snapshot and an archive.
-const WITH_BACKUPS: [&str; 4] = ["53932d2a", "0.2.0", "0.3.0", "0.4.0"];
+const WITH_BACKUPS: [&str; 5] = ["53932d2a", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
 
 #[test]
 fn data_directory_of_dc088a5_keeps_its_contents() {
@@ -68,35 +69,149 @@ fn data_directory_of_0_4_0_keeps_its_contents() {
 }
 
 #[test]
-fn data_directory_of_0_4_0_keeps_its_timeline_standby_and_revocations() {
+fn data_directory_of_0_5_0_keeps_its_contents() {
+    block_on(open_write_and_restart("0.5.0"));
+}
+
+#[test]
+fn data_directories_keep_their_timeline_standby_and_revocations() {
     block_on(async {
-        let mut cluster = Cluster::new(Kind::RaftKv, 1, &["--auto-tls"]);
+        for release in ["0.4.0", "0.5.0"] {
+            let mut cluster = Cluster::new(Kind::RaftKv, 1, &[]);
+            let member = &mut cluster.members[0];
+            install(&fixture(release), member);
+            start_and_assert_revocations(member).await;
+            assert_kept(&following(release), &query(member, &[ROOT, "follow", "status"]));
+        }
+    });
+}
+
+/// Starts a member, and asserts that it has the two revocations of a fixture since 0.4.0.
+async fn start_and_assert_revocations(member: &mut Member) {
+    // Only a member with TLS reports revocations.
+    let urls = format!("http://{},https://127.0.0.1:{}", member.endpoint(), free_port());
+    member.set_flag("listen-client-urls", &urls);
+    member.set_flag("auto-tls", "true");
+    start(member).await;
+    let status = String::from_utf8(run(member, &[ROOT, "status"]).stdout).unwrap();
+    assert!(status.contains("2 revoked (a8446fc3)"), "{status}");
+}
+
+/// Returns the recorded fields of `follow status`.
+fn following(release: &str) -> Value {
+    fs::read_to_string(fixture(release).join("following.json")).unwrap().parse().unwrap()
+}
+
+#[test]
+fn data_directory_of_0_5_0_keeps_its_member_key_and_learned_limits() {
+    block_on(async {
+        // Without checkpoints, the member applies the entries that have set both.
+        for has_checkpoints in [true, false] {
+            let mut cluster = Cluster::new(Kind::RaftKv, 1, &["--max-txn-ops=500"]);
+            let member = &mut cluster.members[0];
+            install(&fixture("0.5.0"), member);
+            for file in fs::read_dir(member.files_dir()).unwrap().map(|it| it.unwrap().path()) {
+                if !has_checkpoints && file.extension().is_some_and(|it| it == "checkpoint") {
+                    fs::remove_file(file).unwrap();
+                }
+            }
+            // The member writes this file again from the key in its state.
+            let file = member.files_dir().join("MEMBER_KEY");
+            let key = fs::read(&file).unwrap();
+            fs::remove_file(&file).unwrap();
+            start(member).await;
+            until("the key is written", async || fs::read(&file).is_ok_and(|it| it == key)).await;
+            let status = String::from_utf8(run(member, &[ROOT, "status"]).stdout).unwrap();
+            assert!(status.contains("is 500 here, and 128 at the primary"), "{status}");
+            assert_kept(&following("0.5.0"), &query(member, &[ROOT, "follow", "status"]));
+        }
+    });
+}
+
+#[test]
+fn audit_log_of_0_5_0_is_continued() {
+    block_on(async {
+        let mut cluster = Cluster::new(Kind::RaftKv, 1, &["--audit-log-size=1MiB"]);
         let member = &mut cluster.members[0];
-        install(&fixture("0.4.0"), member);
-        // Only a member with TLS reports revocations.
-        let urls = format!("http://{},https://127.0.0.1:{}", member.endpoint(), free_port());
-        member.set_flag("listen-client-urls", &urls);
+        install(&fixture("0.5.0"), member);
+        let file = member.data_dir().join("audit/current.jsonl");
+        let read = || fs::read_to_string(&file).unwrap();
+        let recorded = read();
         start(member).await;
-        assert_kept(
-            &fs::read_to_string(fixture("0.4.0/following.json")).unwrap().parse().unwrap(),
-            &query(member, &[ROOT, "follow", "status"]),
-        );
-        let status = String::from_utf8(run(member, &[ROOT, "status"]).stdout).unwrap();
-        assert!(status.contains("2 revoked (a8446fc3)"), "{status}");
+        query(member, &[ROOT, "put", "audited", "value"]);
+        until("the put is recorded", async || read().contains("audited")).await;
+        assert!(read().starts_with(&recorded), "{}", read());
+    });
+}
+
+#[test]
+fn data_directory_and_snapshot_of_0_5_0_refuse_a_backup_without_a_key() {
+    block_on(async {
+        for is_restored in [false, true] {
+            let folder = tempfile::tempdir().unwrap();
+            let mut cluster = Archive::in_directory(folder.path()).cluster(1);
+            let member = &mut cluster.members[0];
+            if is_restored {
+                stdout(restore_snapshot("0.5.0", member));
+            } else {
+                install(&fixture("0.5.0"), member);
+            }
+            member.set_flag("backup-unencrypted", "false");
+            is_refused(member, "or add --backup-unencrypted").await;
+        }
+    });
+}
+
+#[test]
+fn snapshot_of_0_5_0_restores_revocations_quotas_rates_and_standbys() {
+    block_on(async {
+        let mut cluster = Cluster::new(Kind::RaftKv, 1, &[]);
+        let member = &mut cluster.members[0];
+        stdout(restore_snapshot("0.5.0", member));
+        start_and_assert_revocations(member).await;
+        let status = query(member, &[ROOT, "follow", "status"]);
+        assert_eq!(status["standby_urls"], following("0.5.0")["standby_urls"]);
+        let responses = recorded_responses(&fixture("0.5.0"));
+        for args in [&["quota", "list", ROOT][..], &["user", "limit", "first", ROOT]] {
+            let recorded = responses.iter().find(|it| it["args"] == json!(args)).unwrap();
+            let [mut expected, mut actual] = [recorded["output"].clone(), query(member, args)];
+            // A restored cluster has other ids.
+            for output in [&mut expected, &mut actual] {
+                output.as_object_mut().unwrap().remove("header");
+            }
+            assert_eq!(actual, expected, "{args:?}");
+        }
     });
 }
 
 #[test]
 fn setup_folders_of_0_4_0_keep_all_but_the_renewed_certificates() {
-    let (recorded, copy) = (fixture("0.4.0/setup"), tempfile::tempdir().unwrap());
+    assert_renewal_keeps_setup("0.4.0", "setup renew", &[]);
+}
+
+/// These certificates last as long as their CA, so only `--force` renews them.
+#[test]
+fn setup_folders_of_0_5_0_keep_all_but_the_renewed_certificates() {
+    let kept =
+        ["retired.txt", "admin/revoked.txt", "app-shop/patroni.yml", "app-metrics/prometheus.yml"];
+    assert_renewal_keeps_setup("0.5.0", "setup renew --force", &kept);
+}
+
+/// Renews a copy of both `setup` folders. `kept` names further files of the primary that must stay.
+fn assert_renewal_keeps_setup(release: &str, renew: &str, kept: &[&str]) {
+    let (recorded, copy) = (fixture(release).join("setup"), tempfile::tempdir().unwrap());
     copy_tree(&recorded, copy.path());
-    for (folder, bundle) in [("raft-kv-cluster", "m1.bundle"), ("raft-kv-standby", "m11.bundle")] {
-        raft_kv("setup renew --dir").arg(copy.path().join(folder)).succeeds();
+    for (folder, bundle, kept) in
+        [("raft-kv-cluster", "m1.bundle", kept), ("raft-kv-standby", "m11.bundle", &[])]
+    {
+        raft_kv(renew).arg("--dir").arg(copy.path().join(folder)).succeeds();
         let both = |name: &str| {
             [&*recorded, copy.path()]
                 .map(|it| fs::read_to_string(it.join(folder).join(name)).unwrap())
         };
-        for name in ["ca.crt", "ca.key", "backup.key", "settings.env", "revoked.crl"] {
+        for name in
+            ["ca.crt", "ca.key", "backup.key", "settings.env", "revoked.crl"].iter().chain(kept)
+        {
             let [old, new] = both(name);
             assert_eq!(old, new, "{folder}/{name}");
         }
@@ -154,22 +269,27 @@ fn snapshots_restore_keys_leases_and_users() {
         for release in WITH_BACKUPS {
             let mut cluster = Cluster::new(Kind::RaftKv, 1, &["--hold-upgrade"]);
             let member = &mut cluster.members[0];
-            let file = tempfile::NamedTempFile::new().unwrap();
-            fs::write(&file, gunzip(fixture(&format!("{release}/snapshot.db.gz")))).unwrap();
-            let mut args =
-                vec!["snapshot", "restore", "--bump-revision=0", file.path().to_str().unwrap()];
-            args.extend(member.restore_flags());
-            crate::support::command::assert_prints(
-                &run(member, &args),
-                true,
-                &["no prefix quotas"],
-            );
+            // Snapshots have quotas and the other settings since level 21.
+            let level = if release == "0.5.0" { 21 } else { 20 };
+            let restored = restore_snapshot(release, member);
+            let warnings = String::from_utf8_lossy(&restored.stderr);
+            assert!(restored.status.success(), "{release}: {warnings}");
+            assert_eq!(warnings.contains("no prefix quotas"), level < 21, "{release}: {warnings}");
             start(member).await;
             assert_state(member, RecordedArchive::copy(&format!("{release}/archive")).newest());
             assert_leases_and_users(member);
-            assert_eq!(query(member, &[ROOT, "upgrade", "status"])["featureLevel"], 20);
+            assert_eq!(query(member, &[ROOT, "upgrade", "status"])["featureLevel"], level);
         }
     });
+}
+
+/// Restores a release's snapshot into a member's empty data directory, and keeps the revision.
+fn restore_snapshot(release: &str, member: &Member) -> Output {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, gunzip(fixture(release).join("snapshot.db.gz"))).unwrap();
+    let mut args = vec!["snapshot", "restore", "--bump-revision=0", file.path().to_str().unwrap()];
+    args.extend(member.restore_flags());
+    run(member, &args)
 }
 
 #[test]
@@ -398,12 +518,16 @@ fn gunzip(path: PathBuf) -> Vec<u8> {
     bytes
 }
 
-/// Repeats each recorded command. The store has had `writes` revisions since the recording.
-fn assert_recorded_responses(fixture: &Path, member: &Member, writes: i64) {
+/// Returns the recorded commands. Each has `args`, and an `output` or an `error`.
+fn recorded_responses(fixture: &Path) -> Vec<Value> {
     let lines = String::from_utf8(gunzip(fixture.join("responses.jsonl.gz"))).unwrap();
     assert!(!lines.is_empty(), "{} has no responses", fixture.display());
-    for line in lines.lines() {
-        let recorded: Value = serde_json::from_str(line).unwrap();
+    lines.lines().map(|line| line.parse().unwrap()).collect()
+}
+
+/// Repeats each recorded command. The store has had `writes` revisions since the recording.
+fn assert_recorded_responses(fixture: &Path, member: &Member, writes: i64) {
+    for recorded in recorded_responses(fixture) {
         let args = recorded["args"].as_array().unwrap();
         let args: Vec<&str> = args.iter().map(|arg| arg.as_str().unwrap()).collect();
         if let Some(expected) = recorded["error"].as_str() {
