@@ -32,11 +32,10 @@ const OWN_VALUES: [&str; 12] = [
 ];
 
 async fn both() -> [(Http, Cluster); 2] {
-    let start = async |kind| {
-        let cluster = Cluster::start(kind, 1, &["--bcrypt-cost=4"]).await;
-        (Http::new(&cluster.members[0].endpoint()), cluster)
-    };
-    [start(Kind::under_test()).await, start(Kind::Etcd).await]
+    let start = async |kind| Cluster::start(kind, 1, &["--bcrypt-cost=4"]).await;
+    // Connects last, because building etcd can take longer than a silent connection stays open.
+    let clusters = [start(Kind::under_test()).await, start(Kind::Etcd).await];
+    clusters.map(|cluster| (Http::new(&cluster.members[0].endpoint()), cluster))
 }
 
 fn mask(value: &mut Value) {
