@@ -304,7 +304,10 @@ impl Space {
         let memory = u128::from(view.memory()) * u128::from(size) / u128::from(view.size());
         let used = Footprint { size, memory: memory as u64 };
         let quotas = health.quotas_of_voters(context).into_iter().chain([self.limits.quotas()]);
-        let low_disk_bytes = health.low_disk_bytes_of_voters(context).chain(self.low_disk_bytes());
+        // This member's volume also stands for that of a full member which reports no size.
+        let is_low = self.strictest_disk(context) >= DiskLevel::Low;
+        let own = self.limits.volume_share_bytes.filter(|_| is_low);
+        let low_disk_bytes = health.low_disk_bytes_of_voters(context).chain(own);
         let pressure = self.fitting.pressure(now, view, used, quotas, low_disk_bytes.min());
         self.fitting.target(now, view, pressure)
     }

@@ -433,11 +433,20 @@ fn history_that_fills_a_disk_before_the_quota_is_compacted_unless_other_files_fi
 
 #[test]
 fn history_is_fitted_into_the_smaller_volume_of_a_follower() {
-    let volume = |share| SpaceLimits { volume_share_bytes: Some(share), ..RESERVE };
-    let (mut cluster, leader) = cluster_with(3, volume(2_000_000), 1 << 20);
+    assert_fitted_for_follower(2_000_000, Some(200_000));
+}
+
+#[test]
+fn leaders_volume_counts_for_a_full_follower_that_reports_none() {
+    assert_fitted_for_follower(200_000, None);
+}
+
+fn assert_fitted_for_follower(leaders_share: u64, followers_share: Option<u64>) {
+    let volume = |volume_share_bytes| SpaceLimits { volume_share_bytes, ..RESERVE };
+    let (mut cluster, leader) = cluster_with(3, volume(Some(leaders_share)), 1 << 20);
     let follower = cluster.follower();
     cluster.crash(follower, || true);
-    cluster.space = volume(200_000);
+    cluster.space = volume(followers_share);
     cluster.start(follower);
     cluster.connect_all();
     disk(&cluster, follower).set_capacity(Some(1 << 20));
