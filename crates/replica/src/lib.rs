@@ -137,7 +137,7 @@ pub use state::auth::{
 };
 pub use state::cluster::ClusterState;
 pub use state::cluster::alarms::{Alarm, AlarmCause, Alarms};
-pub use state::cluster::ancestry::{Ancestry, Kinship};
+pub use state::cluster::ancestry::{Ancestry, Kinship, Provenance};
 pub use state::cluster::following::steps::Parts;
 pub use state::cluster::following::{
     Fenced, Following, Phase, SKIPPED_REVISIONS, STANDBYS_MAX, Stage, Standby, Tenure, is_failover,

@@ -51,20 +51,22 @@ pub struct HealthReport {
     #[prost(fixed64, tag = "8")]
     pub history_number: u64,
     /// The Raft term, which a restore sets to the Unix time in milliseconds. Release
-    /// 0.4.0 sends neither this field nor the next two.
+    /// 0.4.0 sends neither this field nor the later ones.
     #[prost(uint64, tag = "9")]
     pub term: u64,
     /// The identity of the history from which the data was last taken, as by a
     /// restore; 0 if it had none, as in a snapshot of etcd.
     #[prost(fixed64, tag = "10")]
     pub origin_history: u64,
-    /// The revision to which a restore has raised it. Otherwise the revision at
-    /// which it was taken, or 0 without an identity.
+    /// The revision at which it was taken; 0 without an identity.
     #[prost(int64, tag = "11")]
     pub origin_revision: i64,
     /// Whether no client has changed anything since that restore.
     #[prost(bool, tag = "12")]
     pub is_as_restored: bool,
+    /// The revision to which a restore has last raised the store, or 0.
+    #[prost(int64, tag = "13")]
+    pub bump_revision: i64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MemberHealth {

@@ -6,6 +6,7 @@ pub mod exclusion;
 pub mod facts;
 pub mod foreign_files;
 pub mod layout;
+pub mod old_directories;
 pub mod rebuild;
 pub mod scratch;
 pub mod text_files;

@@ -5,6 +5,7 @@ use crate::base::identity::Id;
 use crate::base::os::random::random_u64;
 use crate::base::urls::Url;
 use crate::datadir::exclusion;
+use crate::datadir::old_directories::unchecked_revision;
 use crate::datadir::text_files::{self, FORCED};
 use crate::member::cancel::unless_cancelled;
 use crate::member::join;
@@ -132,14 +133,6 @@ pub(super) async fn archived_revision(backup: Option<&BackupConfig>) -> i64 {
         warn!(%error, "{}", unchecked_revision("the archive's"));
         0
     })
-}
-
-/// Returns the warning for a `place` whose revisions a restore or recovery could not read.
-pub fn unchecked_revision(place: &str) -> String {
-    format!(
-        "cannot compare the revision with {place}; check that the new revision is above the last \
-         one that the cluster has used"
-    )
 }
 
 /// Returns a warning if other members have no known address, as after the loss of `MEMBERS`.

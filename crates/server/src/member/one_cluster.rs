@@ -14,7 +14,7 @@ use crate::base::logging::warnings::warn_rate_limited;
 use crate::base::os::open_files::ConnectionKind;
 use crate::base::os::random::random_u64;
 use crate::base::urls::Url;
-use crate::datadir::exclusion;
+use crate::datadir::{exclusion, old_directories};
 use crate::member::execution::{Execution, Sockets};
 use crate::member::plan::{Action, Joining};
 use crate::member::start_error::StartError;
@@ -28,7 +28,7 @@ use futures_util::future::select_all;
 use futures_util::stream::FuturesUnordered;
 use proto::members::{HealthReport, MemberHealth};
 use raft::Incarnation;
-use replica::{Ancestry, Marks};
+use replica::Marks;
 use std::cell::LazyCell;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, UNIX_EPOCH};
@@ -127,7 +127,7 @@ impl Execution<'_> {
     }
 
     /// Fails unless the `other` member was restored from the same data as this one, at about its
-    /// `term`, and beyond the revisions that this member's restore has found used.
+    /// `term`, and beyond the revisions of this member's old data directories.
     fn check_same_restore(
         &self,
         term: u64,
@@ -138,23 +138,27 @@ impl Execution<'_> {
             && other.members.iter().all(|it| it.name != self.config.name);
         let disk = FileDisk::open_read_only(&self.dir.files).ok();
         let own = disk.and_then(|it| replica::origin_of_newest(&it));
-        let origins = own.zip(is_twin.then_some((other.origin_history, other.origin_revision)));
-        let Some((own, other)) = origins else {
+        let Some(own) = own.filter(|_| is_twin) else {
             return Err(self.exclude(&format!("another cluster runs at {url}")));
         };
-        // With an archive, the other restore has passed the used revisions too. This member's
-        // revision is then higher if its restore has seen the other member's first uploads.
-        let difference = if !Ancestry::is_same_data(own, other) {
-            "from other data or with another --bump-revision"
-        } else if other.1 < own.1 && self.config.backup.is_none() {
-            "to revisions that may have been used before"
+        let other = calls::origin_of(&other);
+        let (there, here) = (other.first_revision(), own.first_revision());
+        // A higher revision alone proves nothing: a late restore also passes the first uploads of
+        // the other member.
+        let is_used = || {
+            let used = old_directories::near(&self.dir.root, |_| true, |text| warn!("{text}"));
+            used.is_some_and(|(revision, _)| revision >= there)
+        };
+        let difference = if !own.is_same_data(other) {
+            "from other data"
+        } else if there < here && is_used() {
+            "to revisions that have been used before"
         } else {
             return Ok(());
         };
         Err(self.exclude(&format!(
-            "another cluster runs at {url}, and was restored {difference} (revision {} there, and \
-             {} here)",
-            other.1, own.1
+            "another cluster runs at {url}, and was restored {difference} (revision {there} there, \
+             and {here} here)"
         )))
     }
 

@@ -28,9 +28,14 @@ fn set_join(members: &mut [Member], url: fn(&Member) -> String) {
 }
 
 fn restore_alone(member: &Member, file: &Path) {
+    restore_alone_with(member, file, "");
+}
+
+fn restore_alone_with(member: &Member, file: &Path, flags: &str) {
     let _ = fs::remove_dir_all(member.data_dir());
     let alone = format!("--initial-cluster={}={}", member.name, member.peer_url());
-    raft_kv("snapshot restore").arg(file).args(member.restore_flags()).arg(alone).succeeds();
+    let restore = format!("snapshot restore {flags}");
+    raft_kv(restore.trim()).arg(file).args(member.restore_flags()).arg(alone).succeeds();
 }
 
 /// Starts a member, and checks that it exits with this text.
@@ -102,8 +107,7 @@ async fn member_that_was_restored_from_other_data_does_not_join() {
     }
     cluster.members[0].start();
     wait_until_member_serves(&mut cluster.members[0]).await;
-    let text = "from other data or with another --bump-revision (revision 1000000002 there, and \
-                1000000003 here)";
+    let text = "from other data (revision 1000000002 there, and 1000000003 here)";
     assert_refuses(&mut cluster.members[1], text).await;
 }
 
@@ -127,19 +131,23 @@ async fn restore_again(mut cluster: Cluster, repeated: usize) -> Cluster {
 
 #[tokio::test]
 async fn restored_member_does_not_join_at_revisions_that_its_old_directory_has_used() {
-    let mut cluster = restore_again(Cluster::new(Kind::under_test(), 2, &[]), 1).await;
-    let text = "used before (revision 1000000001 there, and 2000000001 here)";
-    cluster.members[1].start();
-    cluster.members[1].says(text, 0).await;
-    assert!(!cluster.members[1].ends().await.success());
+    let folder = tempfile::tempdir().unwrap();
+    let with_archive = Archive::in_directory(folder.path()).cluster(2);
+    for cluster in [Cluster::new(Kind::under_test(), 2, &[]), with_archive] {
+        let mut cluster = restore_again(cluster, 1).await;
+        let text = "used before (revision 1000000001 there, and 2000000001 here)";
+        cluster.members[1].start();
+        cluster.members[1].says(text, 0).await;
+        assert!(!cluster.members[1].ends().await.success());
+    }
 }
 
 #[tokio::test]
-async fn restored_member_joins_at_a_higher_revision_or_with_an_archive() {
-    let folder = tempfile::tempdir().unwrap();
-    let with_archive = Archive::in_directory(folder.path()).cluster(2);
-    for (cluster, repeated) in [(Cluster::new(Kind::under_test(), 2, &[]), 0), (with_archive, 1)] {
-        let mut cluster = restore_again(cluster, repeated).await;
+async fn restored_member_joins_at_a_higher_revision_or_one_that_it_has_not_used() {
+    for repeated in [0, 1] {
+        let mut cluster = restore_again(Cluster::new(Kind::under_test(), 2, &[]), repeated).await;
+        // Its revision may as well be higher because of the other member's uploads.
+        let _ = fs::remove_dir_all(cluster.members[1].folder.join("data.old"));
         cluster.members[1].start();
         cluster.wait_until_serving().await;
         assert_eq!(stdout(client(&cluster, "member list").await).lines().count(), 2);
@@ -166,22 +174,30 @@ async fn restored_member_waits_for_one_without_data_instead_of_being_excluded() 
 }
 
 #[tokio::test]
-async fn restored_members_that_meet_later_keep_the_one_with_writes() {
+async fn restored_members_that_meet_later_keep_the_one_with_writes_unless_its_revision_is_lower() {
     let source = Cluster::start(Kind::under_test(), 1, &[]).await;
     let lease = stdout(client(&source, "lease grant 2").await);
     put(&source, &format!("leased value --lease={}", lease.split(' ').nth(1).unwrap())).await;
     let file = save(&source, "saved.db").await;
     // The first member writes a key, and the second one a role.
     let [writes, reads] = [["put own value", "role add own"], ["get own", "role list"]];
-    for writers in [&[][..], &[0], &[1], &[0, 1]] {
+    for (writers, first_bump, is_split) in [
+        (&[][..], 1000, false),
+        (&[0], 1000, false),
+        (&[1], 1000, false),
+        (&[0, 1], 1000, true),
+        (&[0], 1500, false),
+        (&[1], 1500, true),
+    ] {
         let mut cluster = Cluster::new(Kind::under_test(), 2, &[]);
         set_join(&mut cluster.members, Member::peer_url);
         // These ports refuse connections until they listen.
         let links = [(); 2].map(|()| TcpSocket::new_v4().unwrap());
-        for (member, link) in cluster.members.iter_mut().zip(&links) {
+        for ((member, link), bump) in cluster.members.iter_mut().zip(&links).zip([first_bump, 1000])
+        {
             link.bind(([127, 0, 0, 1], 0).into()).unwrap();
             member.set_flag("join", &format!("http://{}", link.local_addr().unwrap()));
-            restore_alone(member, &file);
+            restore_alone_with(member, &file, &format!("--bump-revision={bump} --mark-compacted"));
             member.start();
             wait_until_member_serves(member).await;
         }
@@ -194,7 +210,7 @@ async fn restored_members_that_meet_later_keep_the_one_with_writes() {
             tokio::spawn(distant::serve(link.listen(16).unwrap(), other.peer_port, Duration::ZERO));
         }
         let joins = || cluster.members.iter().filter(|it| it.log().contains("joining it")).count();
-        if writers.len() < 2 {
+        if !is_split {
             let is_ready_again = |it: &Member| it.log().matches("ready to serve").count() == 2;
             until("one has joined", async || cluster.members.iter().any(is_ready_again)).await;
             assert_eq!(at(0, "member list").lines().count(), 2);
@@ -203,7 +219,7 @@ async fn restored_members_that_meet_later_keep_the_one_with_writes() {
                 member.says("--join leads to another cluster", 0).await;
             }
         }
-        assert_eq!(joins(), usize::from(writers.len() < 2));
+        assert_eq!(joins(), usize::from(!is_split));
         for n in writers {
             assert!(at(*n, reads[*n]).contains("own"));
         }

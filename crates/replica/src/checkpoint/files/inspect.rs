@@ -5,7 +5,7 @@ use crate::checkpoint::files::manifest;
 use crate::checkpoint::files::names::data_name;
 use crate::checkpoint::files::reading::{check_file, readable_manifests};
 use crate::checkpoint::files::value_files::{check_blocks, stored_versions};
-use crate::state::cluster::ancestry::Ancestry;
+use crate::state::cluster::ancestry::{Ancestry, Provenance};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -82,7 +82,7 @@ pub fn served_revision<D: Disk>(disk: &D) -> Option<i64> {
 }
 
 /// Returns the [origin](Ancestry::origin) of the newest checkpoint in a directory, if one can be read.
-pub fn origin_of_newest<D: Disk>(disk: &D) -> Option<(u64, i64)> {
+pub fn origin_of_newest<D: Disk>(disk: &D) -> Option<Provenance> {
     let newest = readable_manifests(disk, wal::owner(disk).ok()?.cluster).ok()?.next()?;
     Some(Ancestry::from(newest.ancestry).origin(newest.store?.bump_revision))
 }

@@ -9,13 +9,11 @@ use crate::datadir::exclusion;
 use crate::net::dialer::within;
 use crate::node::exit::Exit;
 use crate::node::handle::MemberHandle;
-use crate::node::peers::calls::{health_at, progress_at};
+use crate::node::peers::calls::{health_at, origin_of, progress_at};
 use crate::node::threads::inbox::NodeInbox;
 use crate::settings::Config;
 use raft::{Index, NodeId};
-use replica::{
-    Ailment, Ancestry, Declared, Exclusion, HistoryRetention, Input, NodeEvent, Retention,
-};
+use replica::{Ailment, Declared, Exclusion, HistoryRetention, Input, NodeEvent, Retention};
 use std::sync::Arc;
 use std::time::Duration;
 use tasks::join_few;
@@ -86,22 +84,24 @@ async fn watch_join(service: Arc<MemberHandle>) {
 }
 
 /// Returns whether this member is alone and has no writes to lose, and the cluster at a URL comes from
-/// the same restore and stays: it has writes, or more members, or else the higher id.
+/// the same restore and stays: it has a higher revision, or writes, or more members, or else the higher
+/// id. One with a lower revision may reuse revisions.
 async fn yields_to(service: &MemberHandle, url: &Url) -> bool {
     let dialer = &service.setup.addresses.dialer;
     let Ok(other) = within(JOIN_PAUSE, health_at(dialer, url)).await else { return false };
     // After the call, so that a member which was joined or written to meanwhile stays.
     let own = service.published.load();
     let origin = own.cluster.ancestry.origin(own.stored().bump_revision());
+    let others = origin_of(&other);
     own.known_members.all.len() == 1
         && own.known_members.refoundings() == 1
         && own.status.applied == own.status.last.index
         && !own.may_have_writes
-        && Ancestry::is_same_data(origin, (other.origin_history, other.origin_revision))
+        && origin.is_same_data(others)
         && own.status.term.0.abs_diff(other.term) <= SAME_RESTORE_TERMS
         && other.members.iter().all(|it| it.name != service.config.name)
-        && (!other.is_as_restored, other.members.len(), other.member_id)
-            > (false, 1, own.status.id.0)
+        && (others.first_revision(), !other.is_as_restored, other.members.len(), other.member_id)
+            > (origin.first_revision(), false, 1, own.status.id.0)
 }
 
 /// Returns whether another cluster responds at a URL. Looks only if this member is alone, or does not

@@ -123,8 +123,9 @@ pub fn report(service: &MemberHandle, state: &ReadState, since: Index) -> Health
     (report.identity, report.history_number) =
         (state.cluster.ancestry.founding(), state.logs.timeline);
     report.term = state.status.term.0;
-    (report.origin_history, report.origin_revision) =
-        state.cluster.ancestry.origin(state.stored().bump_revision());
+    let origin = state.cluster.ancestry.origin(state.stored().bump_revision());
+    (report.origin_history, report.origin_revision) = (origin.timeline, origin.revision);
+    report.bump_revision = origin.bump_revision;
     report.is_as_restored = !state.may_have_writes;
     report.summary = summary(state, &health);
     for (id, verdict) in health.members {
