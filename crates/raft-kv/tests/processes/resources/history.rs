@@ -66,6 +66,8 @@ fn burst_of_puts_resumes_without_an_operator_unless_the_retention_is_0() {
         until("it compacts", async || is_compacted(&fitted, 2).await).await;
         until("puts resume", async || put(&fitted, "key", VALUE_BYTES).await.is_ok()).await;
         assert_eq!((alarms(&kept).await.len(), is_compacted(&kept, 2).await), (1, false));
+        // If the puts were slow, the first compaction leaves enough young history for a warning.
+        until("it is healthy", async || client(&default, "status").await.status.success()).await;
         assert!(stdout(client(&default, "status").await).contains("when the history fills"));
     });
 }
