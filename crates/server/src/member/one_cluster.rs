@@ -28,7 +28,7 @@ use futures_util::future::select_all;
 use futures_util::stream::FuturesUnordered;
 use proto::members::{HealthReport, MemberHealth};
 use raft::Incarnation;
-use replica::Marks;
+use replica::{Marks, SKIPPED_REVISIONS};
 use std::cell::LazyCell;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, UNIX_EPOCH};
@@ -147,12 +147,14 @@ impl Execution<'_> {
         // the other member.
         let is_used = || {
             let used = old_directories::near(&self.dir.root, |_| true, |text| warn!("{text}"));
-            used.is_some_and(|(revision, _)| revision >= there)
+            // Writes have followed that checkpoint, so the revision must pass it by far.
+            let margin = there.saturating_sub(other.revision).min(SKIPPED_REVISIONS) / 2;
+            used.is_some_and(|(revision, _)| revision >= there.saturating_sub(margin))
         };
         let difference = if !own.is_same_data(other) {
             "from other data"
         } else if there < here && is_used() {
-            "to revisions that have been used before"
+            "to revisions that may have been used before"
         } else {
             return Ok(());
         };

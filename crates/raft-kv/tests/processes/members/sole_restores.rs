@@ -112,7 +112,7 @@ async fn member_that_was_restored_from_other_data_does_not_join() {
 }
 
 /// Restores two members alone, of which only the `repeated` one has the directory of an earlier
-/// restore. Starts the first member.
+/// restore of an earlier state. Starts the first member.
 async fn restore_again(mut cluster: Cluster, repeated: usize) -> Cluster {
     let source = Cluster::start(Kind::under_test(), 1, &[]).await;
     let file = save(&source, "saved.db").await;
@@ -123,6 +123,8 @@ async fn restore_again(mut cluster: Cluster, repeated: usize) -> Cluster {
     wait_until_member_serves(member).await;
     member.terminate();
     fs::rename(member.data_dir(), member.folder.join("data.old")).unwrap();
+    put(&source, "key value").await;
+    let file = save(&source, "later.db").await;
     cluster.members.iter().for_each(|member| restore_alone(member, &file));
     cluster.members[0].start();
     wait_until_member_serves(&mut cluster.members[0]).await;
@@ -135,7 +137,7 @@ async fn restored_member_does_not_join_at_revisions_that_its_old_directory_has_u
     let with_archive = Archive::in_directory(folder.path()).cluster(2);
     for cluster in [Cluster::new(Kind::under_test(), 2, &[]), with_archive] {
         let mut cluster = restore_again(cluster, 1).await;
-        let text = "used before (revision 1000000001 there, and 2000000001 here)";
+        let text = "used before (revision 1000000002 there, and 2000000002 here)";
         cluster.members[1].start();
         cluster.members[1].says(text, 0).await;
         assert!(!cluster.members[1].ends().await.success());
