@@ -205,6 +205,9 @@ fn call_that_requires_a_leader_waits_during_an_election_and_fails_later() {
         assert!(served.next::<pb::LeaseKeepAliveResponse>().await.is_some());
         member.0.leader_contact.send_replace(LeaderContact::LongAbsent);
         assert_eq!(error(served).await.message(), "etcdserver: no leader");
+
+        let without_requirement = pb::RangeRequest { serializable: true, ..all_keys() };
+        member.call::<()>("KV/Range", without_requirement).await.unwrap();
     });
 }
 

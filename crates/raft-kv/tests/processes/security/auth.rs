@@ -122,6 +122,9 @@ fn login_and_snapshot_at_leader_see_writes_acknowledged_by_distant_follower() {
             bytes.extend_from_slice(&part.blob);
         }
         assert!(memmem::find(&bytes, value.as_bytes()).is_some(), "the snapshot has the put");
+
+        at_follower.user_grant_role("a", "root").await.unwrap();
+        assert_eq!(text(connection.call("/etcdserverpb.Auth/UserList", Bytes::new()).await), "ok");
     });
 }
 

@@ -9,13 +9,14 @@ use proto::members::{HealthRequest, JoinRequest};
 use raft_kv_client::{Client, Options, Tls};
 use rcgen::CertificateParams;
 use replica::PROTOCOL_VERSION;
-use tonic::Code;
+use tonic::{Code, Status};
 use wire::peer::{Hello, PieceRequest, Standing};
 
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT};
 use crate::support::command::{Run as _, raft_kv};
 use crate::support::kv::{Connection, all_rpcs};
 use crate::support::pki::{Ca, fields, secured, start};
+use crate::support::reports::records_until;
 use crate::support::store::until;
 
 const REFUSED: &str = "--join needs a peer certificate that identifies a member";
@@ -34,12 +35,17 @@ fn at_peer_port(member: &Member, ca: &Ca, fields: &CertificateParams) -> Connect
     Connection::secured(&format!("127.0.0.1:{}", member.peer_port), &Options::default().tls(tls))
 }
 
-/// Asks to be added as the member `number`, which never starts. Returns whether that is allowed.
-async fn may_join(connection: &Connection, number: u16) -> bool {
+/// Asks to be added as the member `number`, which never starts.
+async fn join(connection: &Connection, number: u16) -> Result<(), Status> {
     let (name, peer_urls) = (format!("new-{number}"), vec![format!("https://127.0.0.1:{number}")]);
     let request =
         JoinRequest { name, peer_urls, adds: true, feature_level: u32::MAX, ..Default::default() };
-    let joined = connection.call(JOIN, request.encode_to_vec().into()).await;
+    connection.call(JOIN, request.encode_to_vec().into()).await.map(drop)
+}
+
+/// Returns whether a [`join`] is allowed.
+async fn may_join(connection: &Connection, number: u16) -> bool {
+    let joined = join(connection, number).await;
     joined.inspect_err(|status| assert!(status.message().contains(REFUSED), "{status}")).is_ok()
 }
 
@@ -288,4 +294,34 @@ async fn certificate_joins_without_a_user_only_by_an_allowed_name_or_a_ca_of_the
             assert_eq!(may_join(&caller, number).await, is_member, "{flag} {number}");
         }
     }
+}
+
+#[tokio::test]
+async fn plain_client_url_admits_a_join_without_a_certificate_but_none_with_a_refused_one() {
+    let ca = Ca::new();
+    let mut cluster = secured(&ca, 1, &["--client-cert-auth", "--client-cert-allowed-cn=alice"]);
+    let spare = Cluster::new(Kind::RaftKv, 1, &[]);
+    let (member, plain) = (&mut cluster.members[0], &spare.members[0]);
+    let clients = format!("https://{},http://{}", member.endpoint(), plain.endpoint());
+    let peers = format!("https://127.0.0.1:{},{}", member.peer_port, plain.peer_url());
+    let log = member.folder.join("audit");
+    member.set_flag("listen-client-urls", &clients);
+    member.set_flag("listen-peer-urls", &peers);
+    member.set_flag("audit-log", &log.to_string_lossy());
+    start(&mut cluster).await;
+    assert!(!may_join(&at_peer_port(&cluster.members[0], &ca, &fields("root", 2)), 1).await);
+    let stranger = Connection::new(&format!("127.0.0.1:{}", plain.peer_port), START_LIMIT);
+    assert!(may_join(&stranger, 2).await);
+    records_until(&log, "Join").await;
+}
+
+#[tokio::test]
+async fn standby_admits_no_join_of_a_client_before_it_has_the_users_of_its_source() {
+    let stopped = Cluster::new(Kind::RaftKv, 1, &[]);
+    let follow = format!("--follow=http://{}", stopped.members[0].endpoint());
+    let mut cluster = Cluster::new(Kind::RaftKv, 1, &[&follow]);
+    start(&mut cluster).await;
+    let address = format!("127.0.0.1:{}", cluster.members[0].peer_port);
+    let refusal = join(&Connection::new(&address, START_LIMIT), 1).await.unwrap_err();
+    assert!(refusal.message().contains("is copying its source"), "{refusal}");
 }

@@ -91,6 +91,7 @@ fn password_from_a_flag_or_a_file_must_be_valid_at_the_founding() {
 fn restored_data_gets_the_password_unless_it_is_fenced() {
     block_on(async {
         let source = with_key(1).await;
+        succeeds(&source, "user add root:older");
         let file = source.folder().join("snapshot").display().to_string();
         succeeds(&source, &format!("snapshot save {file}"));
         let restored = |more: &str| {
@@ -142,6 +143,9 @@ fn member_of_an_open_cluster_serves_only_the_remedy_and_only_with_its_password()
         };
         is_refused("user add root:guess", "must be this member's --root-password");
         is_refused("user add stranger:secret", REFUSAL);
+        is_refused("role add other", REFUSAL);
+        is_refused("user grant-role stranger root", REFUSAL);
+        is_refused("user grant-role root other", REFUSAL);
         at(other, "user add root:older").unwrap();
         is_refused("auth enable", "must be this member's --root-password");
         let passwd = "user passwd root --interactive=false";

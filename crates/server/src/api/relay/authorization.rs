@@ -242,3 +242,34 @@ fn actions_of_waiters(
         _ => allow(Action::Administer),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn field_that_occurs_twice_is_sent_only_with_the_authorized_value() {
+        // Field 1, whose content is valid as bytes, as a string and as a message.
+        let [a, b]: [&[u8]; 2] = [b"\x0a\x03\x0a\x01a", b"\x0a\x03\x0a\x01b"];
+        let of_names = "Range RangeStream Put DeleteRange Watch UserGet RoleGet Lock Unlock \
+                        Campaign Proclaim Resign Leader Observe";
+        let of_ids = "LeaseRevoke LeaseKeepAlive LeaseTimeToLive";
+        let operation = |it: &[u8]| [&[0x12, it.len() as u8], it].concat();
+        for (methods, given, sent) in [
+            (of_names, [a, b].concat(), b.to_vec()),
+            (of_ids, vec![0x08, 1, 0x08, 2], vec![0x08, 2]),
+            ("Txn", operation(&[a, b].concat()), operation(b)),
+        ] {
+            for method in methods.split(' ') {
+                assert_eq!(canonical(method, given.clone().into()).unwrap(), sent, "{method}");
+            }
+        }
+    }
+
+    #[test]
+    fn txn_beyond_the_limit_of_steps_is_not_decoded() {
+        let is_decoded = |compares| canonical("Txn", [0x0a, 0].repeat(compares).into()).is_ok();
+        let counts = [TXN_STEPS_DECODED_MAX, TXN_STEPS_DECODED_MAX + 1];
+        assert_eq!(counts.map(is_decoded), [true, false]);
+    }
+}

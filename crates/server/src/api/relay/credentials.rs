@@ -182,3 +182,41 @@ pub(super) fn source_token(token: &[u8]) -> HeaderValue {
     let token = Some(token).filter(|it| (1..=TOKEN_BYTES_MAX).contains(&it.len()));
     token.and_then(|it| HeaderValue::from_bytes(it).ok()).unwrap_or(INVALID_TOKEN)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn client_with(name: &'static str, value: &str) -> Client {
+        let mut caller = Caller::default();
+        caller.metadata.insert(name, value.parse().unwrap());
+        Client::of(&caller)
+    }
+
+    #[test]
+    fn token_beyond_the_limit_is_sent_as_invalid_and_not_as_its_prefix() {
+        let longest = "t".repeat(TOKEN_BYTES_MAX);
+        let sent = |token| source_token(client_with("token", token).token.unwrap().as_bytes());
+        assert!(sent(&longest) == longest);
+        assert!(sent(&format!("{longest}t")) == INVALID_TOKEN);
+    }
+
+    #[test]
+    fn requirement_of_a_leader_is_passed_on() {
+        assert!(client_with("hasleader", "true").into_caller().requires_leader());
+        assert!(!client_with("token", "t").into_caller().requires_leader());
+    }
+
+    #[test]
+    fn stream_carries_only_calls_of_the_same_authority_and_rights() {
+        let by_relay = || Authority::Relay("alice".into(), Arc::default());
+        let all = [Authority::Source, Authority::None, by_relay(), by_relay()]
+            .map(|authority| Relayed { sent: Credentials::Token(None), authority });
+        for (row, now) in all.iter().enumerate() {
+            for (column, first) in all.iter().enumerate() {
+                assert_eq!(now.is_sent_like(first), row == column, "{row} after {column}");
+            }
+        }
+        assert_eq!(all.map(|it| it.is_as_root()), [false, true, true, true]);
+    }
+}

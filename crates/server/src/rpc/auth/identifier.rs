@@ -235,12 +235,17 @@ fn unix_millis() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::key_files::Reloadable;
+    use crate::base::key_files::jwt_keys::JwtSettings;
+    use crate::settings::auth::TokenKind;
+    use base64::Engine as _;
+    use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
     use std::time::Duration;
     use wire::log::AuthChange;
     use wire::log::auth_change::Action;
 
-    #[test]
-    fn simple_token_is_renewed_by_use_on_any_connection_and_ends_when_unused() {
+    /// Returns enabled authentication with the user root.
+    fn with_root() -> Auth {
         let mut auth = Auth::default();
         for action in [Action::AddUser, Action::GrantRole, Action::Enable] {
             let (action, user, role) = (action.into(), "root".into(), "root".into());
@@ -248,24 +253,116 @@ mod tests {
             auth.apply(&AuthChange { action, user, role, secret, ..AuthChange::default() })
                 .unwrap();
         }
-        let (tokens, ttl) = (crate::settings::auth::TokenKind::Simple, Duration::from_secs(100));
-        let member = Identifier::new(
-            AuthSettings {
-                root_password: None,
-                tokens,
-                ttl,
-                bcrypt_cost: 4,
-                uses_certificates: false,
-            },
-            TokenKeys::Simple,
-        );
-        let token = SimpleToken { name: b"root".to_vec(), revision: 3, issued: 0 };
-        let token = token.sign(auth.token_key());
-        let is_valid = |second: u64| {
-            member
-                .identify_at(1000 * second, (&LastSession::default(), token.as_bytes()), &auth)
-                .is_ok()
+        auth
+    }
+
+    /// Returns an identifier whose tokens last 100 seconds.
+    fn identifier(keys: TokenKeys) -> Identifier {
+        let settings = AuthSettings {
+            root_password: None,
+            tokens: TokenKind::Simple,
+            ttl: Duration::from_secs(100),
+            bcrypt_cost: 4,
+            uses_certificates: true,
         };
+        Identifier::new(settings, keys)
+    }
+
+    fn jwt_keys() -> Arc<Reloadable<JwtSettings>> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "secret").unwrap();
+        let settings = JwtSettings::new(Some("HS256"), file.path().to_str(), None).unwrap();
+        Reloadable::load(settings).unwrap()
+    }
+
+    /// Returns a simple token of root that was issued at this Unix time, in seconds.
+    fn simple_token(auth: &Auth, second: u64) -> String {
+        let (name, revision) = (b"root".to_vec(), auth.revision());
+        SimpleToken { name, revision, issued: 1000 * second }.sign(auth.token_key())
+    }
+
+    /// Returns whether a new connection may use a token at this Unix time, in seconds.
+    fn accepts(member: &Identifier, auth: &Auth, token: &str, second: u64) -> bool {
+        member.identify_at(1000 * second, (&LastSession::default(), token.as_bytes()), auth).is_ok()
+    }
+
+    #[test]
+    fn simple_token_is_renewed_by_use_on_any_connection_and_ends_when_unused() {
+        let (auth, member) = (with_root(), identifier(TokenKeys::Simple));
+        let token = simple_token(&auth, 0);
+        let is_valid = |second| accepts(&member, &auth, &token, second);
         assert_eq!([99, 198, 297, 397, 398].map(is_valid), [true, true, true, false, false]);
+    }
+
+    #[test]
+    fn sweep_removes_ended_sessions_and_keeps_renewed_ones() {
+        let (auth, member) = (with_root(), identifier(TokenKeys::Simple));
+        let [unused, renewed, new] = [1, 2, 150].map(|second| simple_token(&auth, second));
+        for (token, second) in [(&unused, 1), (&renewed, 90), (&new, 150), (&renewed, 151)] {
+            assert!(accepts(&member, &auth, token, second), "at {second}");
+        }
+        assert!(!member.lock().by_token.contains_key(unused.as_bytes()));
+    }
+
+    #[test]
+    fn issued_token_ends_after_its_ttl_by_the_system_clock() {
+        let (auth, now) = (with_root(), || UNIX_EPOCH.elapsed().unwrap().as_secs());
+        for keys in [TokenKeys::Simple, TokenKeys::Jwt(jwt_keys())] {
+            let member = identifier(keys);
+            let (before, token, after) = (now(), member.issue("root", &auth).unwrap(), now());
+            assert!(!accepts(&member, &auth, &token, after + 101));
+            assert!(accepts(&member, &auth, &token, before + 99));
+        }
+    }
+
+    #[test]
+    fn jwt_is_valid_between_its_times_and_from_the_last_change_of_its_user() {
+        let (auth, keys) = (with_root(), jwt_keys());
+        let member = identifier(TokenKeys::Jwt(Arc::clone(&keys)));
+        let is_valid = |(revision, second): (u64, u64)| {
+            let claims =
+                format!(r#"{{"username":"root","revision":{revision},"nbf":2000,"exp":3000}}"#);
+            let signed = [r#"{"alg":"HS256"}"#, &claims].map(|it| BASE64.encode(it)).join(".");
+            let signature = BASE64.encode(keys.current().sign(signed.as_bytes()).unwrap());
+            accepts(&member, &auth, &format!("{signed}.{signature}"), second)
+        };
+        let changed = auth.user(b"root").unwrap().rights_revision;
+        let at = |second| is_valid((changed, second));
+        assert_eq!([1999, 2000, 2999, 3000].map(at), [false, true, true, false]);
+        assert!(!is_valid((changed - 1, 2000)));
+    }
+
+    #[test]
+    fn connection_with_a_session_is_refused_with_another_token() {
+        let (auth, member) = (with_root(), identifier(TokenKeys::Simple));
+        let (token, client) = (member.issue("root", &auth).unwrap(), Client::default());
+        let is_valid = |it: &str| member.identify((&client, Some(it.as_bytes())), &auth).is_ok();
+        assert_eq!([&*token, "forged", &*token].map(is_valid), [true, false, true]);
+    }
+
+    #[test]
+    fn adopted_token_is_accepted_only_within_the_length_limit() {
+        let (auth, member) = (with_root(), identifier(TokenKeys::Simple));
+        let longest = "t".repeat(TOKEN_BYTES_MAX);
+        let is_valid = |token: &str| {
+            let mut caller = Caller::default();
+            caller.metadata.insert("token", token.parse().unwrap());
+            member.identify(ClientCredentials::of(&caller).parts(), &auth).is_ok()
+        };
+        assert!(!is_valid(&longest));
+        member.adopt(longest.as_bytes(), "root", &auth);
+        assert!(is_valid(&longest));
+        assert!(!is_valid(&format!("{longest}t")));
+    }
+
+    #[test]
+    fn certificate_with_an_empty_or_overlong_name_identifies_no_user() {
+        let (auth, member) = (with_root(), identifier(TokenKeys::Nothing));
+        let is_user = |len: usize| {
+            let client = Client { common_name: Some("n".repeat(len).into()), ..Client::default() };
+            member.identify((&client, None), &auth).is_ok()
+        };
+        let lengths = [0, 1, NAME_BYTES_MAX, NAME_BYTES_MAX + 1];
+        assert_eq!(lengths.map(is_user), [false, true, true, false]);
     }
 }

@@ -118,3 +118,17 @@ impl Passwords {
         done.await.ok_or_else(status::busy)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// bcrypt would ignore the rest, so a prefix of the password would be accepted too.
+    #[tokio::test]
+    async fn new_password_beyond_72_bytes_is_refused() {
+        let passwords = Passwords::default();
+        for (len, is_hashed) in [(72, true), (73, false)] {
+            assert_eq!(passwords.hash("p".repeat(len), 4).await.is_ok(), is_hashed, "{len}");
+        }
+    }
+}
