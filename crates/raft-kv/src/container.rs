@@ -167,7 +167,10 @@ mod tests {
             ("", "ETCD_ADVERTISE_CLIENT_URLS=http://a:1", format!("etcd {listen}")),
             ("", "ETCD_LISTEN_CLIENT_URLS=http://a:1", format!("etcd {advertise}")),
             ("", "ETCD_CERT_FILE=a", both.replace("http:", "https:")),
+            ("", "ETCD_TRUSTED_CA_FILE=a", both.replace("http:", "https:")),
+            ("", "ETCD_AUTO_TLS=true", both.replace("http:", "https:")),
             ("", "ETCD_CONFIG_FILE=a", "etcd".into()),
+            ("/opt/bitnami/scripts/etcd/run.sh", "", both.clone()),
             ("etcd --pre-vote", "", format!("{both} --pre-vote")),
             ("/usr/local/bin/etcd -name a", "", "/usr/local/bin/etcd -name a".into()),
             ("server --pre-vote", "", "raft-kv server --pre-vote".into()),
@@ -179,6 +182,16 @@ mod tests {
         }
         assert_eq!(line("etcd --pre-vote", "", false).unwrap(), "etcd --pre-vote");
         assert!(line("/bin/sh -c etcd", "", false).unwrap_err().contains("no shell"));
+    }
+
+    #[test]
+    fn member_with_a_configuration_file_gets_no_client_urls() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "name: a\n").unwrap();
+        let variable = format!("ETCD_CONFIG_FILE={}", file.path().display());
+        assert_eq!(line("", &variable, false).unwrap(), "etcd");
+        let given = format!("etcd --config-file={}", file.path().display());
+        assert_eq!(line(&given, "", true).unwrap(), given);
     }
 
     #[test]

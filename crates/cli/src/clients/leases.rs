@@ -210,3 +210,29 @@ async fn revoke(client: Client, id: i64, listed_remaining: Option<i64>) -> Resul
         _ => Ok(true),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proto::clients::Use;
+
+    #[test]
+    fn idle_lease_is_leaked_only_beyond_half_of_its_ttl_or_the_given_age() {
+        for (ttl, remaining, older_than, expected) in [
+            (60, 59, None, false),
+            (60, 30, None, false),
+            (60, 29, None, true),
+            (60, 0, None, true),
+            (60, -1, None, false),
+            (60, 50, Some(10), false),
+            (60, 49, Some(10), true),
+            (60, 58, Some(0), false),
+            (60, 57, Some(0), true),
+            (2, 0, None, false),
+        ] {
+            let lease =
+                Lease { ttl, remaining, last_use: Some(Use::default()), ..Lease::default() };
+            assert_eq!(is_leaked(&lease, older_than), expected, "{lease:?}, {older_than:?}");
+        }
+    }
+}

@@ -191,6 +191,22 @@ mod tests {
     }
 
     #[test]
+    fn data_and_default_directories_are_recognized_by_their_names() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = |name: &str| folder.path().join(name);
+        for name in ["a.etcd/member", "b.raft-kv", "c.other"] {
+            std::fs::create_dir_all(path(name)).unwrap();
+        }
+        std::fs::write(path("b.raft-kv/MEMBERS"), "").unwrap();
+        let has_data = |name| Place::examine(&path(name), &[]).has_data;
+        let names = ["a.etcd", "b.raft-kv", "c.other", "absent"];
+        assert_eq!(names.map(has_data), [true, true, false, false]);
+        let mut found = default_folders(folder.path());
+        found.sort();
+        assert_eq!(found, ["a.etcd", "b.raft-kv"].map(path));
+    }
+
+    #[test]
     fn member_is_refused_beside_other_data_or_an_unused_volume() {
         let etcd = WORKING[0];
         for (directory, mounts, data, expected) in [

@@ -373,3 +373,36 @@ pub fn write_directory(
     };
     member.write(dataset, pace, &|files| give_to_owner(files, member.data_dir()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(clap::Parser)]
+    struct Restore {
+        #[command(flatten)]
+        target: Target,
+    }
+
+    #[test]
+    fn only_the_default_member_or_else_the_first_by_name_is_restored_alone() {
+        let member = |name: &str| {
+            let (id, peer_urls, client_urls) = (raft::NodeId(1), Vec::new(), Vec::new());
+            Member { id, name: name.to_owned(), peer_urls, client_urls, is_learner: false }
+        };
+        for (names, first) in [(["b", "a", "c"], "a"), (["a", "default", "z"], "default")] {
+            for name in names {
+                let Restore { target } = clap::Parser::parse_from(["restore", "--name", name]);
+                let is_allowed = target.refuse_split(&names.map(member)).is_ok();
+                assert_eq!(is_allowed, name == first, "{name} of {names:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn bump_passes_the_used_revision_by_more_than_half_a_step() {
+        for (used, expected) in [(0, 100), (7, 100), (56, 100), (57, 200), (107, 200), (157, 300)] {
+            assert_eq!(bump_past(used, 7, 100), expected, "{used}");
+        }
+    }
+}

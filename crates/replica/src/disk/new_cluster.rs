@@ -168,3 +168,54 @@ fn alone(members: &Members, own: &Member) -> Members {
         removed: Arc::new(ids.filter(|id| *id != own.id).collect()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::cluster::ClusterState;
+    use crate::state::cluster::following::{Phase, Standby};
+    use raft::NodeId;
+    use store::Store;
+
+    fn member(id: u64, is_learner: bool) -> Member {
+        let (name, peer_urls, client_urls) = Default::default();
+        Member { id: NodeId(id), name, peer_urls, client_urls, is_learner }
+    }
+
+    /// Returns the revision at which member 1 begins, if its store is at revision 1.
+    fn first_revision(bump: Bump, cluster: ClusterState, is_whole: bool) -> io::Result<i64> {
+        let store = Store::with_cache(&Arc::default());
+        let mut state =
+            StateMachine::restore(Position::ORIGIN, store, cluster, Schedule::default());
+        bump.apply(&mut state, &member(1, false), is_whole).map(|()| state.revision().0)
+    }
+
+    #[test]
+    fn revisions_are_skipped_if_writes_may_be_lost_or_on_request() {
+        let (default, skipped) = (Bump::default(), SKIPPED_REVISIONS);
+        let (voter, learner) = (Some(member(2, false)), Some(member(2, true)));
+        for (bump, other, is_whole, expected) in [
+            (default, None, true, 1),
+            (default, learner, true, 1),
+            (default, voter.clone(), true, 1 + skipped),
+            (default, None, false, 1 + skipped),
+            (Bump { is_behind: true, ..default }, None, true, 1 + skipped),
+            (Bump { used: 1, ..default }, None, true, 1),
+            (Bump { used: 2, ..default }, None, true, 2 + skipped),
+            (Bump { revisions: Some(5), ..default }, None, true, 6),
+            (Bump { revisions: Some(5), used: 20, ..default }, None, true, 25),
+            (Bump { revisions: Some(0), used: 20, ..default }, voter, false, 1),
+        ] {
+            let members = [member(1, false)].into_iter().chain(other.clone()).collect();
+            let first = first_revision(bump, ClusterState::new(members), is_whole).unwrap();
+            assert_eq!(first, expected, "{bump:?} beside {other:?}, is_whole: {is_whole}");
+        }
+    }
+
+    #[test]
+    fn standby_keeps_the_revisions_of_its_source() {
+        let mut cluster = ClusterState::new(vec![member(1, false), member(2, false)]);
+        cluster.following.phase = Phase::Standby(Standby::default());
+        assert_eq!(first_revision(Bump::default(), cluster, false).unwrap(), 1);
+    }
+}

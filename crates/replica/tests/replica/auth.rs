@@ -5,8 +5,9 @@ use proto::authpb::permission::Type;
 use proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, PutRequest};
 use raft::NodeId;
 use replica::{
-    Actor, AlarmCause, AuthRefusal, FeatureLevel, HistoryRetention, Input, LeaseQuery,
-    MemberRefusal, PeerMessage, Proposal, ROOT, Reply, RequestKind, SpaceLimits,
+    Actor, Ailment, AlarmCause, AuthRefusal, Declared, FeatureLevel, FollowingHealth,
+    HistoryRetention, Input, LeaseQuery, MemberRefusal, PeerMessage, Proposal, ROOT, Reply,
+    RequestKind, SpaceLimits,
 };
 use store::LeaseId;
 use wire::log::auth_change::Action;
@@ -220,4 +221,21 @@ fn automatic_compaction_continues_while_auth_is_enabled() {
     (0..5).for_each(|_| assert_applied(&mut cluster, put_by("alice", "a", LeaseId(0))));
     cluster.tick(50);
     assert_eq!(cluster.life(cluster.follower()).published.view.compacted(), 6);
+}
+
+#[test]
+fn member_with_a_root_password_is_unprotected_unless_it_will_follow_or_has_authentication() {
+    let mut cluster = with_users(SpaceLimits::default());
+    let member = cluster.follower();
+    let declared = Declared { has_root_password: true, ..Declared::default() };
+    let ailment = |cluster: &mut Cluster, refuses_clients| {
+        let following = FollowingHealth { refuses_clients, ..FollowingHealth::default() };
+        cluster.round(member, vec![Input::Declared(declared), Input::Following(following)]);
+        cluster.tick(1);
+        cluster.life(member).published.health.own.ailment
+    };
+    assert_eq!(ailment(&mut cluster, false), Some(Ailment::Unprotected));
+    assert_eq!(ailment(&mut cluster, true), None);
+    assert_eq!(write(&mut cluster, change(Action::Enable, "")), Reply::Recorded);
+    assert_eq!(ailment(&mut cluster, false), None);
 }

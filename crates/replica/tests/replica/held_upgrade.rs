@@ -2,7 +2,7 @@
 //! beyond that of the previous release only on request.
 
 use raft::NodeId;
-use replica::{Declared, FeatureLevel, Input, Reply, UpgradeStage};
+use replica::{Declared, FeatureLevel, Input, PeerMessage, Reply, UpgradeStage};
 
 use crate::cluster::{Cluster, id};
 
@@ -144,6 +144,18 @@ fn unprotected_member_holds_the_upgrade_from_its_handshake_on() {
         restart(&mut cluster, member);
         assert_stage(&cluster, FeatureLevel::LATEST, UpgradeStage::Finished);
     }
+}
+
+#[test]
+fn handshake_reports_the_root_password_before_the_first_tick() {
+    let mut cluster = Cluster::new(3, 7);
+    cluster.round(id(1), root_password());
+    cluster.connect(id(1), id(2));
+    let reports = cluster.take(|sent| match &sent.message {
+        PeerMessage::HealthReport(report) => report.declared.has_root_password,
+        _ => false,
+    });
+    assert!(reports.iter().any(|it| (it.from, it.to) == (id(1), id(2))));
 }
 
 #[test]

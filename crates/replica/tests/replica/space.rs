@@ -249,6 +249,42 @@ fn longer_retention_of_another_member_fills_no_store() {
         cluster.settle();
     }
     assert_eq!(cluster.life(leader).published.view.revision().0, 31);
+    free_before(&mut cluster, leader, "key~");
+    assert_history_stays_up_to_half_of_the_quota(&mut cluster, leader);
+}
+
+/// Overwrites a key with short values until the store has this size or is compacted, and then lets
+/// 11 s pass. Returns the size at that time.
+fn size_after_overwrites(cluster: &mut Cluster, at: NodeId, bytes: u64) -> u64 {
+    let compacted = |cluster: &Cluster| cluster.life(at).published.view.compacted();
+    let before = compacted(cluster);
+    while cluster.life(at).published.view.size() < bytes && compacted(cluster) == before {
+        assert!(is_applied(&write(cluster, at, put("key", &"v".repeat(30)))));
+    }
+    cluster.tick(Duration::from_secs(11).div_duration_f64(TICK) as u32);
+    cluster.life(at).published.view.size()
+}
+
+#[test]
+fn history_is_fitted_into_the_memory_quota() {
+    let limits = SpaceLimits { memory_bytes: Some(100_000), ..NO_LIMITS };
+    let (mut cluster, leader) = cluster_with(1, limits, 20_000);
+    assert!(size_after_overwrites(&mut cluster, leader, 65_000) >= 65_000);
+    let size = size_after_overwrites(&mut cluster, leader, 75_000);
+    assert!((55_000..65_000).contains(&size), "{size}");
+}
+
+#[test]
+fn compaction_by_revision_hurries_only_from_half_of_the_quota() {
+    let retention = Some(HistoryRetention::Revisions(5));
+    let (mut cluster, leader) = cluster_with(1, SpaceLimits { retention, ..QUOTA }, 20_000);
+    assert_history_stays_up_to_half_of_the_quota(&mut cluster, leader);
+}
+
+fn assert_history_stays_up_to_half_of_the_quota(cluster: &mut Cluster, leader: NodeId) {
+    assert!(size_after_overwrites(cluster, leader, 48_000) >= 48_000);
+    let size = size_after_overwrites(cluster, leader, 55_000);
+    assert!(size < 48_000, "{size}");
 }
 
 #[test]

@@ -110,6 +110,7 @@ fn later_entries_must_change_nothing() {
         (vec![vec![], [number(1, 9), text(2, "PUT"), text(4, "v2")].concat()], "true"),
         (vec![[nested(100, &[number(1, 9)]), put("new")].concat()], "Lagging"),
         (vec![nested(4, &[text(1, "key"), number(3, 99)])], "true"),
+        (vec![put("new"), vec![]], "Lagging"),
         (vec![nested(5, &[text(1, "absent")])], "true"),
         (vec![nested(5, &[text(1, "key")])], "Lagging"),
         (vec![compare_and_put(2)], "true"),
@@ -188,6 +189,7 @@ fn log_must_reach_the_database_without_a_gap() {
         (vec![alone(8), empty(9), empty(10)], "true"),
         (vec![alone(8), empty(9), empty(10), empty(9)], early),
         (vec![alone(3), empty(4), alone(10)], "true"),
+        (vec![alone(9), empty(10), empty(11), alone(11)], "true"),
         (vec![empty(7), empty(8), empty(9), empty(10), alone(8)], "true"),
         (vec![empty(10), alone(8)], "LogTooShort"),
         (vec![empty(10)], "LogTooShort"),
@@ -228,4 +230,17 @@ fn log_may_be_torn_or_rewritten_but_not_corrupt_or_incomplete() {
         assert_eq!(verdict(&contents, &segments), expected, "{} segments", segments.len());
     }
     assert_eq!(verdict(&contents, &[vec![0; 64]]), "CorruptLog");
+}
+
+#[test]
+fn segment_name_has_two_numbers_of_16_hexadecimal_digits() {
+    for (name, expected) in [
+        ("0000000000000001-00000000000000af.wal", true),
+        ("0000000000000001-00000000000000af.wal.broken", false),
+        ("0000000000000001-af.wal", false),
+        ("1-00000000000000af.wal", false),
+        ("0000000000000001-00000000000000ag.wal", false),
+    ] {
+        assert_eq!(EtcdLog::is_segment(name), expected, "{name}");
+    }
 }

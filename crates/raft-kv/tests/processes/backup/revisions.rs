@@ -124,6 +124,8 @@ fn separate_members_agree_and_refuse_to_reuse_the_revisions_of_an_earlier_restor
         let again = with_flags(&restore, member);
         fs::rename(member.files_dir(), member.data_dir().join("member.old-2")).unwrap();
         assert_prints(&run(&[], &again).await, false, &["member.old-2 has reached", advice]);
+        let other_ids = format!("{again} --initial-cluster-token=other");
+        assert_prints(&run(&[], &other_ids).await, false, &["member.old-2 has reached"]);
         // The old log may have continued far beyond the checkpoint that shows its revision.
         let slightly_more = format!("{again} --bump-revision=1000000005");
         assert_prints(&run(&[], &slightly_more).await, false, &["member.old-2 has reached"]);

@@ -324,8 +324,9 @@ fn save_takes_a_current_member_or_keeps_the_old_file() {
             run(BINARY, &format!("--endpoints={first} --command-timeout=2s snapshot save"), &file);
         assert_fails(&refused, "--allow-stale");
         assert!(has_keys(1) && !file.with_extension("db.part").exists());
+        let first_is_down = format!("{},{first}", endpoints[1]);
         for (program, endpoints, flags) in
-            [(Path::new(BINARY), &all, "--allow-stale"), (&link, first, "")]
+            [(Path::new(BINARY), &first_is_down, "--allow-stale"), (&link, first, "")]
         {
             fs::remove_file(&file).unwrap();
             stdout(run(program, &words(endpoints, flags), &file));

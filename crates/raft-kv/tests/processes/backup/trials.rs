@@ -75,7 +75,7 @@ fn trial_of_a_snapshot_leaves_nothing() {
         let mut trial =
             Running::start(&[], &format!("snapshot restore --trial {}", save(&production)));
         let source = trial.prints("  source ").await;
-        assert_prints(&in_trial(&source, "get key"), true, &["kept"]);
+        assert_prints(&in_trial(&source, "get key --rev=2"), true, &["kept"]);
         let folder =
             Path::new(source.split_whitespace().nth(1).unwrap()).ancestors().nth(2).unwrap();
         assert!(folder.join("data/member").exists());

@@ -182,6 +182,7 @@ async fn revocation_of_leaked_leases_spares_those_in_use_and_those_of_other_user
     let all = rows(&cluster, "root", "lease list --long").await;
     assert_eq!(field(&all, "user"), ["a", "a", "a", "a", "a", "b", "a"]);
     assert_eq!((&all[1]["ttl"], &all[1]["keys"]), (&json!(3600), &json!(1)));
+    assert_eq!(field(&rows(&cluster, "root", "lease list --of-user b").await, "user"), ["b"]);
     until_no_lease_is_new(&cluster).await;
     assert_prints(&run_as(&cluster, "b", REVOKE_EARLY).await, true, &["0 of the 0"]);
     assert!(as_root(&cluster, REVOKE_EARLY).await.contains("Revoked 3 of the 6"));

@@ -210,6 +210,8 @@ fn production_yields_to_a_rehearsed_failover_only_while_its_claim_stands() {
 
         second.succeeds("follow withdraw --yes").await;
         assert_eq!(second.status().await["state"], "fenced");
+        // Without a successor, the state behind the fence is current.
+        stdout(second.run(&format!("snapshot save {}", second.path("fenced.db"))).await);
         second.succeeds("follow unfence --yes").await;
         assert_both_serve(&production, &second).await;
         production.succeeds("follow status").await;

@@ -68,6 +68,8 @@ fn primary_that_returns_with_writes_of_its_own_keeps_and_names_them() {
         second.until_obstacle("the old source has writes that this cluster lacks").await;
         assert_prints(&first.run("put key-b 2").await, false, &["fenced"]);
         assert_prints(&first.run("follow start").await, false, &["follow restart"]);
+        let stale = first.run(&format!("snapshot save {}", first.path("own.db"))).await;
+        assert_prints(&stale, false, &["--allow-stale"]);
         stdout(first.run(&format!("snapshot save --allow-stale {}", first.path("own.db"))).await);
 
         assert_prints(&first.run("follow restart").await, false, &["--yes"]);

@@ -172,6 +172,25 @@ fn young_history_stays_and_counts_for_no_tenth() {
 }
 
 #[test]
+fn age_of_the_history_outlasts_writes_but_not_a_discarded_copy() {
+    for (step, expected) in [(1, Some(100)), (0, Some(100)), (-1, None)] {
+        let mut fitting = Fitting::default();
+        fitting.note(Duration::ZERO, 100, false);
+        fitting.note(AGE_MIN, 100 + step, false);
+        assert_eq!(fitting.recent.old(AGE_MIN), expected, "{step}");
+    }
+}
+
+#[test]
+fn many_revisions_share_a_stretch() {
+    let (mut case, mut fitting) = (Case::new(), Fitting::default());
+    case.overwrite(60);
+    assert!(fitting.read(case.store.as_view(), case.pressure()));
+    // Each overwrite counts twice: as a put, and as freed history.
+    assert!((200..=240).contains(&fitting.stretches.len()), "{}", fitting.stretches.len());
+}
+
+#[test]
 fn deleted_keys_stay_until_puts_have_grown_the_store() {
     for (percent, is_alarmed) in [(68, false), (80, false), (95, true)] {
         let mut case = Case { is_alarmed, ..Case::new() };
@@ -223,6 +242,31 @@ fn alarm_of_a_long_put_compacts_below_seven_tenths() {
 }
 
 #[test]
+fn alarm_counts_at_once_and_below_half_of_the_quota() {
+    let (mut case, mut fitting) = (Case::new(), Fitting::default());
+    (0..2).for_each(|_| case.put("long".to_owned(), 2_000_000));
+    let (view, used) = (case.store.as_view(), case.pressure().used);
+    fitting.note(Duration::ZERO, view.revision().0, true);
+    let pressure = fitting.pressure(AGE_MIN, view, used, [OF_SIZE], None);
+    assert_eq!(fitting.target(AGE_MIN, view, pressure), Some(view.revision().0));
+}
+
+#[test]
+fn alarm_counts_only_for_the_fuller_quota() {
+    let mut case = Case { is_alarmed: true, ..Case::new() };
+    case.add_keys("live", 80);
+    // The history is an eighth of the memory quota, and far below a tenth of the size quota.
+    let used = case.store.memory() / 3 * 4;
+    while case.store.memory() < used {
+        case.put("short".to_owned(), 400);
+    }
+    for (size, is_compacted) in [(QUOTA, false), (u64::MAX, true)] {
+        case.quotas = Footprint { size, memory: 2 * used };
+        assert_eq!(case.target_up_to(i64::MAX).is_some(), is_compacted, "{size}");
+    }
+}
+
+#[test]
 fn short_values_are_fitted_into_the_memory_beside_long_ones() {
     let mut case = Case::new();
     case.quotas = Footprint { size: u64::MAX, memory: 1_000_000 };
@@ -265,6 +309,10 @@ fn undelete_of_some_keys_keeps_the_history_of_the_others() {
     case.delete("lost");
     put(&mut case, "lost/a", 30);
     assert_eq!((case.percent(), case.fit()), (75, None));
+    // A small delete makes only as many bytes of the undelete count as ordinary writes.
+    case.put("lock".to_owned(), 10_000);
+    case.delete("lock");
+    assert_eq!(case.fit(), None);
     // Keys that are deleted and put in turns are ordinary writes.
     case.delete("lost");
     assert_eq!(case.fit(), Some(30));
@@ -277,6 +325,15 @@ fn values_that_were_emptied_keep_their_history() {
         (0..80).for_each(|number| case.put(format!("key{number}"), bytes));
     }
     assert_eq!(case.fit(), None);
+}
+
+#[test]
+fn overwrite_keeps_its_history_only_if_it_more_than_halves_the_value() {
+    let (put, pressure) = (Footprint { size: 100, memory: 0 }, Case::new().pressure());
+    for (size, expected) in [(100, false), (200, false), (201, true)] {
+        let stretch = Stretch { put, overwritten: Footprint { size, ..put }, ..Stretch::default() };
+        assert_eq!(stretch.may_be_undone(|it| it.size, pressure), expected, "{size}");
+    }
 }
 
 #[test]
