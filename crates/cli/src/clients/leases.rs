@@ -144,21 +144,8 @@ pub(crate) async fn revoke_of_user(
         let hint = "Retry when all members respond, or revoke single leases by their IDs.";
         return Err(Failure::error(text).with_hint(hint));
     }
-    let mut selected = leases.iter().filter(|it| all || is_leaked(it, older_than));
-    let (total, mut revoked, mut done) = (selected.clone().count() as u64, 0, 0);
-    let (mut calls, mut progress) = (JoinSet::new(), Progress::without_size("revoking"));
-    loop {
-        for lease in selected.by_ref().take(REVOCATIONS_MAX - calls.len()) {
-            calls.spawn(revoke(client.clone(), lease.id, (!all).then_some(lease.remaining)));
-        }
-        let Some(result) = calls.join_next().await else { break };
-        let result = result.expect("a call neither panics nor is cancelled").map_err(|error| {
-            Failure::error(format!("failed after revoking at least {revoked} leases: {error}"))
-        });
-        (revoked, done) = (revoked + usize::from(result?), done + 1);
-        progress.set(done, total);
-    }
-    drop(progress);
+    let selected = Vec::from_iter(leases.iter().filter(|it| all || is_leaked(it, older_than)));
+    let revoked = revoke_each(&client, &selected, all).await?;
     let kept = leases.iter().filter(|it| !all && !is_leaked(it, older_than));
     let too_new = kept.clone().filter(|it| is_idle(it)).count();
     let unknown = kept.filter(|it| is_unknown(it)).count();
@@ -194,6 +181,23 @@ pub(crate) async fn revoke_of_user(
         object.field("tooNew", too_new).field("unknown", unknown).field("withoutUser", without_user)
     })?;
     report_missing(&missing)
+}
+
+/// Revokes these leases, and returns their number. Without `all`, it keeps those that are in use by then.
+async fn revoke_each(client: &Client, leases: &[&Lease], all: bool) -> Result<usize, Failure> {
+    let (mut waiting, mut revoked, mut done) = (leases.iter(), 0, 0);
+    let (mut calls, mut progress) = (JoinSet::new(), Progress::without_size("revoking"));
+    loop {
+        for lease in waiting.by_ref().take(REVOCATIONS_MAX - calls.len()) {
+            calls.spawn(revoke(client.clone(), lease.id, (!all).then_some(lease.remaining)));
+        }
+        let Some(result) = calls.join_next().await else { return Ok(revoked) };
+        let result = result.expect("a call neither panics nor is cancelled").map_err(|error| {
+            Failure::error(format!("failed after revoking at least {revoked} leases: {error}"))
+        });
+        (revoked, done) = (revoked + usize::from(result?), done + 1);
+        progress.set(done, leases.len() as u64);
+    }
 }
 
 /// Revokes a lease. Given the remaining seconds with which it was listed, it instead keeps a lease
