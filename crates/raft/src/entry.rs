@@ -95,9 +95,9 @@ impl Position {
 }
 
 impl Index {
-    /// Returns the index after this one.
+    /// Returns the index after this one. It saturates, because a peer may send any number.
     pub fn next(self) -> Index {
-        Index(self.0 + 1)
+        Index(self.0.saturating_add(1))
     }
 
     /// Returns the index before this one; 0 for 0.
