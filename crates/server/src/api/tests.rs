@@ -2,6 +2,7 @@
 
 mod authorization;
 
+use super::relay::authorize_at_source;
 use super::route;
 use crate::base::limits::RENEWALS_GRANTED;
 use crate::net::budget::ConnectionBudget;
@@ -17,7 +18,7 @@ use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
-use replica::LeaderContact;
+use replica::{Action, Actor, LeaderContact};
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Status};
@@ -253,5 +254,15 @@ fn health_list_has_the_server_as_a_whole_and_its_readiness() {
         for service in ["", "readiness"] {
             assert_eq!(list.statuses[service].status().as_str_name(), "SERVING");
         }
+    });
+}
+
+#[test]
+fn anonymous_call_at_a_relay_is_retryable_while_only_the_source_has_authentication() {
+    with_member(async |member| {
+        let state = member.0.published.load();
+        let rights = Some(&*state.cluster.auth);
+        let decision = authorize_at_source(rights, &state, &Actor::Anonymous, Action::Administer);
+        assert_eq!(decision.unwrap_err().code(), Code::Unavailable);
     });
 }

@@ -3,7 +3,6 @@
 use super::{Member, all_keys, with_flags};
 use crate::api::chunked::read_in_chunks;
 use crate::api::execution::reads::Read;
-use crate::api::relay::authorize_at_source;
 use crate::base::limits::SHORT_READ_KEYS_MAX;
 use crate::base::workers::Length;
 use crate::rpc::call::{Caller, Method};
@@ -11,7 +10,6 @@ use prost::Message;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::{authpb, etcdserverpb as pb, keys, sharing, v3electionpb};
-use replica::{Action, Actor};
 use tonic::{Code, Status};
 
 /// A user who has logged in.
@@ -95,16 +93,6 @@ fn read_of_a_range_needs_permission_for_more_than_its_first_key() {
         // clientv3 needs these to give the refusal to the watcher that it is creating.
         assert_eq!((response.watch_id, response.created, response.canceled), (-1, true, true));
         assert!(response.header.is_some());
-    });
-}
-
-#[test]
-fn anonymous_call_at_a_relay_is_retryable_while_only_the_source_has_authentication() {
-    with_users(&[], async |User(member, _), _| {
-        let state = member.0.published.load();
-        let rights = Some(&*state.cluster.auth);
-        let decision = authorize_at_source(rights, &state, &Actor::Anonymous, Action::Administer);
-        assert_eq!(decision.unwrap_err().code(), Code::Unavailable);
     });
 }
 
