@@ -91,6 +91,16 @@ fn busy_or_idle_cluster_stays_healthy_through_a_transfer() {
 }
 
 #[test]
+fn writes_are_not_paced_while_no_member_is_behind() {
+    let (mut cluster, leader, _) = healthy(3);
+    for tick in 0..4 * DETECTION {
+        let put = cluster.put(leader, "key", "value");
+        cluster.tick(1);
+        assert!(put_at(cluster.reply(put)).is_some(), "tick {tick}");
+    }
+}
+
+#[test]
 fn frozen_disks_show_with_and_without_writes() {
     for has_writes in [false, true] {
         let (mut cluster, leader, followers) = healthy(3);

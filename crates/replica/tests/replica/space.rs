@@ -9,6 +9,9 @@ use replica::{
 };
 use std::time::Duration;
 use wal::{Disk, MemoryDisk};
+use wire::log::follow_change::Step;
+use wire::log::follow_report::Finding;
+use wire::log::{Attach, BeginPromotion, CopiedVersion, CopyBatch, FollowChange, FollowReport};
 
 use crate::cluster::*;
 
@@ -272,6 +275,108 @@ fn history_is_fitted_into_the_memory_quota() {
     assert!(size_after_overwrites(&mut cluster, leader, 65_000) >= 65_000);
     let size = size_after_overwrites(&mut cluster, leader, 75_000);
     assert!((55_000..65_000).contains(&size), "{size}");
+}
+
+#[test]
+fn memory_that_is_kept_for_tombstones_counts_when_the_history_is_fitted() {
+    for (tombstone_bytes_max, is_compacted) in [(None, false), (Some(0), true)] {
+        let limits = SpaceLimits { memory_bytes: Some(100_000), tombstone_bytes_max, ..NO_LIMITS };
+        let (mut cluster, leader) = cluster_with(1, limits, 20_000);
+        for number in 0..25 {
+            assert!(is_applied(&write(&mut cluster, leader, put(&format!("{number:01000}"), ""))));
+        }
+        assert_eq!(size_after_overwrites(&mut cluster, leader, 60_000) < 60_000, is_compacted);
+    }
+}
+
+#[test]
+fn history_is_fitted_into_the_quota_of_a_voter_that_is_down() {
+    let (mut cluster, leader) = cluster_with(3, NO_LIMITS, 20_000);
+    let small = cluster.follower();
+    cluster.crash(small, || true);
+    cluster.space = QUOTA;
+    cluster.start(small);
+    cluster.connect_all();
+    cluster.crash(small, || true);
+    cluster.tick(100);
+    let size = size_after_overwrites(&mut cluster, leader, 75_000);
+    assert!((55_000..65_000).contains(&size), "{size}");
+}
+
+#[test]
+fn history_is_fitted_with_the_long_ticks_of_a_raised_heartbeat_interval() {
+    let (mut cluster, leader) = cluster_with(1, QUOTA, 20_000);
+    cluster.configured_tick = Duration::from_secs(1);
+    cluster.restart_all();
+    let size = size_after_overwrites(&mut cluster, leader, 75_000);
+    assert!((55_000..65_000).contains(&size), "{size}");
+}
+
+#[test]
+fn history_that_waits_for_its_sweep_causes_no_further_compaction() {
+    let (mut cluster, leader) = cluster_with(1, QUOTA, 20_000);
+    cluster.budget.sweep_bytes = 1;
+    cluster.restart_all();
+    let view = |cluster: &Cluster| cluster.life(leader).published.view.clone();
+    while view(&cluster).size() < 90_000 {
+        assert!(is_applied(&write(&mut cluster, leader, put("key", &"v".repeat(30)))));
+    }
+    let mut sweeping_ticks = 0;
+    for _ in 0..300 {
+        let was_sweeping = cluster.life(leader).replica.is_sweeping();
+        let before = view(&cluster).compacted();
+        cluster.tick(1);
+        assert!(!was_sweeping || view(&cluster).compacted() == before, "{before}");
+        sweeping_ticks += u32::from(was_sweeping);
+    }
+    assert!(sweeping_ticks > 10, "{sweeping_ticks}");
+}
+
+fn apply_step(cluster: &mut Cluster, at: NodeId, step: Step) {
+    let kind = replica::Following::kind_of(&step);
+    write(cluster, at, Proposal::new(kind, &FollowChange { step: Some(step) }));
+}
+
+/// Returns a standby in its session 1 whose history fills four fifths of its quota, and its leader.
+fn standby_with_much_history() -> (Cluster, NodeId) {
+    let (mut cluster, leader) = cluster_with(1, QUOTA, 1 << 20);
+    let attach = Attach { source: 1, revision: 0, first_attempt: 1 };
+    apply_step(&mut cluster, leader, Step::Attach(attach));
+    while cluster.life(leader).published.view.size() < 80_000 {
+        let version = cluster.contents(leader).0;
+        let versions = vec![CopiedVersion {
+            key: "key".into(),
+            value: "v".repeat(3000).into(),
+            create_revision: 2,
+            mod_revision: version + 1,
+            version,
+            ..CopiedVersion::default()
+        }];
+        let batch = CopyBatch { session: 1, versions, is_last: true, ..CopyBatch::default() };
+        apply_step(&mut cluster, leader, Step::Copy(batch));
+        assert_eq!(cluster.contents(leader).0, version + 1);
+    }
+    (cluster, leader)
+}
+
+#[test]
+fn standby_fits_its_history_only_while_it_follows_with_a_whole_copy() {
+    let finding = Some(Finding::Difference("a key differs".to_owned()));
+    for (step, is_compacted) in [
+        (Step::Relay(false), true),
+        (Step::Copy(CopyBatch { session: 1, is_last: false, ..CopyBatch::default() }), false),
+        (Step::Stop(true), false),
+        (Step::Report(FollowReport { session: 1, finding }), false),
+        (Step::Begin(BeginPromotion { attempt: 1, user_changes: 0 }), false),
+    ] {
+        let (mut cluster, leader) = standby_with_much_history();
+        apply_step(&mut cluster, leader, step.clone());
+        let last = cluster.status(leader).last;
+        cluster.tick(150);
+        assert_eq!(cluster.life(leader).published.view.compacted() > 0, is_compacted, "{step:?}");
+        // A compaction that is void would be proposed again at each tick, and fill the log.
+        assert_eq!(cluster.status(leader).last > last, is_compacted, "{step:?}");
+    }
 }
 
 #[test]
@@ -646,6 +751,35 @@ fn leader_with_an_exhausted_disk_transfers_leadership_unless_all_disks_are_full(
     }
 }
 
+#[test]
+fn only_its_own_full_disk_keeps_a_member_from_leading_by_its_priority() {
+    for (is_own, cause, leads) in [
+        (true, AlarmCause::Disk, false),
+        (false, AlarmCause::Disk, true),
+        (true, AlarmCause::ManualNoSpace, true),
+    ] {
+        let space = SpaceLimits { reserve_bytes: 16 << 20, ..NO_LIMITS };
+        let (mut cluster, leader) = cluster_with(3, space, 4 << 20);
+        let preferred = cluster.follower();
+        let other = cluster.alive().into_iter().find(|it| ![leader, preferred].contains(it));
+        let alarmed = if is_own { preferred } else { other.unwrap() };
+        if cause == AlarmCause::Disk {
+            let full = wal::Space { free_bytes: 0, spare_bytes: 0, reserved_bytes: 16 << 20 };
+            cluster.reported_space.insert(alarmed, full);
+        } else {
+            change_alarm(&mut cluster, leader, &Alarm::new(alarmed, cause).raising());
+        }
+        cluster.tick(100);
+        cluster.priorities.insert(preferred, 200);
+        cluster.crash(preferred, || true);
+        cluster.start(preferred);
+        cluster.connect_all();
+        cluster.tick(300);
+        assert_eq!(causes(&cluster, leader), [cause]);
+        assert_eq!(cluster.leader() == Some(preferred), leads, "{is_own}, {cause:?}");
+    }
+}
+
 /// Returns a stopped member whose keys were all overwritten since, and the leader.
 fn cluster_with_obsolete_member() -> (Cluster, NodeId, NodeId) {
     let (mut cluster, leader) = cluster_with(3, NO_LIMITS, 30_000);
@@ -813,4 +947,27 @@ fn deletes_continue_while_checkpoints_fail_at_all_members() {
     let delete = DeleteRangeRequest { key: "key0".into(), ..Default::default() };
     let reply = write(&mut cluster, leader, Proposal::new(RequestKind::DeleteRange, &delete));
     assert!(is_applied(&reply), "{reply:?}");
+}
+
+#[test]
+fn leader_whose_entries_wait_for_a_checkpoint_transfers_to_a_member_that_has_applied_them() {
+    let limits = SpaceLimits { cache_bytes: Some(20_000), ..NO_LIMITS };
+    let (mut cluster, leader) = cluster_with(3, limits, 4 << 20);
+    cluster.space = NO_LIMITS;
+    for follower in cluster.alive().into_iter().filter(|it| *it != leader) {
+        cluster.crash(follower, || true);
+        cluster.start(follower);
+    }
+    cluster.connect_all();
+    cluster.hung = Some(Vec::new());
+    for number in 0..100 {
+        cluster.put(leader, &format!("key{number}"), &"v".repeat(2000));
+        cluster.settle();
+    }
+    let status = cluster.status(leader);
+    assert!(status.leader == Some(leader) && status.applied < status.commit);
+    cluster.tick(30);
+    let successor = cluster.leader().unwrap();
+    assert_ne!(successor, leader);
+    assert!(is_applied(&write(&mut cluster, successor, put("small", ""))));
 }

@@ -35,6 +35,10 @@ pub struct Cluster {
     /// So are messages of these kinds.
     pub loses: fn(&PeerMessage) -> bool,
     pub cost_limits: store::CostLimits,
+    /// The limits of a round with which members start.
+    pub budget: replica::RoundBudget,
+    /// The `Config::tick` with which members start. Their clocks still advance by [`TICK`].
+    pub configured_tick: Duration,
     pub replies: BTreeMap<RequestId, Response>,
     /// The store's revision at each index that readers saw, which is the same on all members.
     revisions: BTreeMap<Index, i64>,
@@ -97,6 +101,8 @@ impl Cluster {
             cut: Vec::new(),
             loses: |_| false,
             cost_limits: store::CostLimits::default(),
+            budget: replica::RoundBudget::default(),
+            configured_tick: TICK,
             replies: BTreeMap::new(),
             revisions: BTreeMap::new(),
             next_request: 0,
@@ -149,6 +155,8 @@ impl Cluster {
             raft: raft::Config { election_ticks: 10, seed, append_bytes_max: 400, ..base.raft },
             request_ticks_max: 60,
             cost_limits: self.cost_limits,
+            budget: self.budget,
+            tick: self.configured_tick,
             checkpoint_bytes: self.checkpoint_bytes.get(&member).copied().unwrap_or(2000),
             space: self.space,
             leader_priority: self.priorities.get(&member).copied().unwrap_or(100),
