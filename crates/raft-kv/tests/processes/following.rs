@@ -67,11 +67,17 @@ fn give_credentials(site: &mut Site) {
 /// Replaces the data of a cluster's only member with a snapshot, and leaves it stopped. It reuses
 /// revisions, which is the harder case for the other cluster.
 fn restore(site: &mut Site, file: &str) {
+    restore_with(site, file, &[]);
+}
+
+/// Does the same with further flags of `snapshot restore`.
+fn restore_with(site: &mut Site, file: &str, flags: &[&str]) {
     site.kill();
     let member = &mut site.cluster.members[0];
     member.flags.retain(|flag| !flag.starts_with("--follow="));
     std::fs::remove_dir_all(member.data_dir()).unwrap();
-    raft_kv("snapshot restore --bump-revision=0").arg(file).args(member.restore_flags()).succeeds();
+    let mut command = raft_kv("snapshot restore --bump-revision=0");
+    command.arg(file).args(member.restore_flags()).args(flags).succeeds();
 }
 
 fn create_watch(key: &'static str, range_end: &'static str) -> Vec<u8> {

@@ -272,6 +272,21 @@ fn atomic_import_beyond_the_store_quota_raises_no_alarm() {
 }
 
 #[test]
+fn import_counts_the_growth_of_overwritten_values_for_the_quota_of_a_prefix() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        stdout(client(&cluster, "quota set app/ --bytes 1000").await);
+        // Each of the ten keys has 9 bytes.
+        let run = async |len| {
+            import(&cluster, &numbered(0..10, &"v".repeat(len)), "--overwrite --yes").await
+        };
+        stdout(run(50).await);
+        assert_prints(&run(92).await, false, &["would hold 1010 bytes", "Nothing was changed"]);
+        stdout(run(91).await);
+    });
+}
+
+#[test]
 fn sync_needs_only_its_prefix_and_counts_deleted_keys_for_the_quota() {
     block_on(async {
         let cluster = Cluster::start(Kind::RaftKv, 1, &["--bcrypt-cost=4"]).await;

@@ -3,7 +3,7 @@
 use proto::follow::{StandbyReport, StatusResponse};
 use raft_kv_client::{Get, Watch};
 
-use super::{FAIL_OVER, pair, pair_with, restore};
+use super::{FAIL_OVER, pair, pair_with, restore, restore_with};
 use crate::support::archive::{Archive, until_archived};
 use crate::support::block_on;
 use crate::support::cluster::START_LIMIT;
@@ -130,9 +130,12 @@ fn restore_of_a_detached_copy_fences_the_old_primary_that_an_operator_names() {
         let file = copy.path("copy.db");
         stdout(copy.run(&format!("snapshot save {file}")).await);
         production.kill();
-        restore(&mut copy, &file);
-        copy.start();
         let url = format!("https://{}", production.cluster.endpoints()[0]);
+        restore_with(&mut copy, &file, &[&format!("--partner={url}")]);
+        copy.start();
+        // With a listed standby, `setup` would take the copy for the primary of the pair.
+        until("the copy responds", async || copy.status().await["state"] == "primary").await;
+        assert_eq!(copy.status().await["standby_urls"], serde_json::json!([]));
         copy.succeeds(&format!("{FAIL_OVER} --force --old-primary={url}")).await;
         production.start();
         production.until_state("fenced").await;
