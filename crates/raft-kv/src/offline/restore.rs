@@ -8,7 +8,7 @@ use cli::Progress;
 use replica::{Dataset, Member};
 use rustix::process::geteuid;
 use server::settings::flags::ETCD_INITIAL_CLUSTER;
-use server::{RestoreTarget, ServerName};
+use server::{RestoreTarget, ServerName, old_directories};
 use std::io;
 use std::path::Path;
 use store::Revision;
@@ -277,9 +277,8 @@ impl CheckedTarget {
         let (own, archived) = (cluster.identity(), Used::in_archive(archived));
         // The other members of this restore may be on this machine, or may be archiving already.
         let is_older = |it: wal::Identity| it.cluster != own.cluster || it.member == own.member;
-        // Writes have followed that checkpoint or upload, so the revision must pass it by far.
-        let near = found.saturating_add_unsigned(self.bump - self.bump.min(DEFAULT_BUMP) / 2);
-        let is_reached = |it: &Used| it.revision >= near;
+        let reused = old_directories::reused_from(found, found.saturating_add_unsigned(self.bump));
+        let is_reached = |it: &Used| it.revision >= reused;
         let in_archive = Some(archived).filter(|it| is_reached(it) && !self.is_late());
         match used_revisions::near(self.data_dir(), is_older).filter(is_reached).max(in_archive) {
             None => Ok(self.bump),

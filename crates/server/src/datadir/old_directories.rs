@@ -1,6 +1,7 @@
 //! The revisions that clients may have seen, by the old data directories near a restored one.
 
 use crate::datadir::layout::DataDir;
+use replica::SKIPPED_REVISIONS;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
@@ -8,6 +9,12 @@ use wal::{FileDisk, Identity};
 
 /// The time for reading the directories near a data directory. One of them may be a dead mount.
 const NEAR_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Returns the lowest revision in a checkpoint or an upload that a restore could reuse, if it raises the
+/// `found` revision to the `first` one. Writes have followed those, so it must pass them by far.
+pub fn reused_from(found: i64, first: i64) -> i64 {
+    first.saturating_sub(first.saturating_sub(found).min(SKIPPED_REVISIONS) / 2)
+}
 
 /// Returns the highest revision in the newest checkpoints of the data directories beside and within
 /// one, as far as their owner `counts`, and that directory. Runbooks rename the old directory or its

@@ -26,9 +26,9 @@ use crate::node::peers::calls;
 use futures_util::StreamExt as _;
 use futures_util::future::select_all;
 use futures_util::stream::FuturesUnordered;
-use proto::members::{HealthReport, MemberHealth};
+use proto::members::HealthReport;
 use raft::Incarnation;
-use replica::{Marks, SKIPPED_REVISIONS};
+use replica::Marks;
 use std::cell::LazyCell;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, UNIX_EPOCH};
@@ -147,9 +147,7 @@ impl Execution<'_> {
         // the other member.
         let is_used = || {
             let used = old_directories::near(&self.dir.root, |_| true, |text| warn!("{text}"));
-            // Writes have followed that checkpoint, so the revision must pass it by far.
-            let margin = there.saturating_sub(other.revision).min(SKIPPED_REVISIONS) / 2;
-            used.is_some_and(|(revision, _)| revision >= there.saturating_sub(margin))
+            used.is_some_and(|it| it.0 >= old_directories::reused_from(other.revision, there))
         };
         let difference = if !own.is_same_data(other) {
             "from other data"
@@ -216,11 +214,7 @@ impl Execution<'_> {
 
     fn listens_at(&self, address: SocketAddr) -> bool {
         let urls = self.config.listen_peer_urls.iter().chain(&self.config.listen_client_urls);
-        let is_local = || UdpSocket::bind((address.ip(), 0)).is_ok();
-        urls.flat_map(Url::listen_address).any(|own| {
-            own == address
-                || own.port() == address.port() && own.ip().is_unspecified() && is_local()
-        })
+        urls.flat_map(Url::listen_address).any(|own| receives(own, address))
     }
 
     /// Fails if the cluster has no leader, and one of its members was restored after this one's last
@@ -238,21 +232,10 @@ impl Execution<'_> {
         let places = others.flat_map(|it| peer_urls(it).into_iter().map(move |url| (it, url)));
         let look = async |(member, url): (&replica::Member, Url)| {
             let seen = report(&self.addresses.dialer, &url, PEER_HANDSHAKE_TIMEOUT).await?;
-            let is_it = |it: &MemberHealth| it.id == seen.member_id && it.name == member.name;
-            seen.members.iter().any(is_it).then_some((url, seen))
+            is_from(&seen, &member.name).then_some((url, seen))
         };
-        let successor = self.wait(async {
-            let places = places.filter(|(_, url)| urls.contains(url));
-            let (mut looks, mut successor) = (FuturesUnordered::from_iter(places.map(look)), None);
-            while let Some(found) = looks.next().await {
-                match found {
-                    Some((url, other)) if is_successor(&other) => successor = Some(url),
-                    Some((_, other)) if other.leader != 0 => return None,
-                    _ => {}
-                }
-            }
-            successor
-        })?;
+        let looks = places.filter(|(_, url)| urls.contains(url)).map(look);
+        let successor = self.wait(find_successor(looks, is_successor))?;
         successor.map_or(Ok(()), |url| {
             Err(self.exclude(&format!("the member at {url} was restored as another cluster")))
         })
@@ -270,6 +253,34 @@ impl Execution<'_> {
     fn exclude(&self, cause: &str) -> StartError {
         StartError::Excluded(exclusion::record_other_cluster(self.dir, cause))
     }
+}
+
+/// Returns whether the connections to an address arrive at a `listener` on this machine.
+fn receives(listener: SocketAddr, address: SocketAddr) -> bool {
+    let is_local = || UdpSocket::bind((address.ip(), 0)).is_ok();
+    listener == address
+        || listener.port() == address.port() && listener.ip().is_unspecified() && is_local()
+}
+
+/// Returns whether the author of a report has this name.
+fn is_from(report: &HealthReport, name: &str) -> bool {
+    report.members.iter().any(|it| it.id == report.member_id && it.name == name)
+}
+
+/// Returns the place of a successor among the old members, unless one of the others has a leader.
+async fn find_successor<P>(
+    looks: impl Iterator<Item: Future<Output = Option<(P, HealthReport)>>>,
+    is_successor: impl Fn(&HealthReport) -> bool,
+) -> Option<P> {
+    let (mut looks, mut successor) = (FuturesUnordered::from_iter(looks), None);
+    while let Some(found) = looks.next().await {
+        match found {
+            Some((place, other)) if is_successor(&other) => successor = Some(place),
+            Some((_, other)) if other.leader != 0 => return None,
+            _ => {}
+        }
+    }
+    successor
 }
 
 /// Closes the connections to the ports of a member that waits for a cluster to join, so that a
@@ -337,4 +348,47 @@ async fn accept(listeners: &[LimitedListener]) -> Socket {
 
 async fn report(dialer: &Dialer, url: &Url, limit: Duration) -> Option<HealthReport> {
     within(limit, calls::health_at(dialer, url)).await.ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proto::members::MemberHealth;
+
+    #[test]
+    fn same_port_at_another_address_is_another_member() {
+        for (listener, address, expected) in [
+            ("127.0.0.1:2380", "127.0.0.1:2380", true),
+            ("0.0.0.0:2380", "127.0.0.1:2380", true),
+            ("0.0.0.0:2380", "127.0.0.1:2381", false),
+            ("0.0.0.0:2380", "192.0.2.1:2380", false),
+            ("127.0.0.2:2380", "127.0.0.1:2380", false),
+        ] {
+            let found = receives(listener.parse().unwrap(), address.parse().unwrap());
+            assert_eq!(found, expected, "{address} at {listener}");
+        }
+    }
+
+    #[test]
+    fn report_is_only_from_its_author() {
+        let member = |id, name: &str| MemberHealth { id, name: name.into(), ..Default::default() };
+        let members = vec![member(1, "a"), member(2, "b")];
+        let report = HealthReport { member_id: 1, members, ..Default::default() };
+        assert_eq!(["a", "b", "c"].map(|it| is_from(&report, it)), [true, false, false]);
+    }
+
+    #[tokio::test]
+    async fn successor_counts_unless_the_old_cluster_has_a_leader() {
+        let report = |place, term, leader| {
+            Some((place, HealthReport { term, leader, ..Default::default() }))
+        };
+        for (leader, expected) in [(0, Some("restored")), (7, None)] {
+            let mut reports = [report("old", 1, leader), None, report("restored", 2, 9)];
+            for _ in 0..reports.len() {
+                reports.rotate_left(1);
+                let looks = reports.iter().cloned().map(std::future::ready);
+                assert_eq!(find_successor(looks, |it| it.term == 2).await, expected);
+            }
+        }
+    }
 }

@@ -111,6 +111,40 @@ async fn member_that_was_restored_from_other_data_does_not_join() {
     assert_refuses(&mut cluster.members[1], text).await;
 }
 
+#[tokio::test]
+async fn member_that_was_restored_under_the_name_of_a_running_one_does_not_join() {
+    let source = Cluster::start(Kind::under_test(), 1, &[]).await;
+    let file = save(&source, "saved.db").await;
+    let [mut first, mut second] = [(); 2].map(|()| Cluster::new(Kind::under_test(), 1, &[]));
+    let (running, twin) = (&mut first.members[0], &mut second.members[0]);
+    set_join(std::slice::from_mut(twin), Member::peer_url);
+    twin.set_flag("join", &running.peer_url());
+    restore_alone(running, &file);
+    restore_alone(twin, &file);
+    running.start();
+    wait_until_member_serves(running).await;
+    assert_refuses(twin, "another cluster runs at").await;
+}
+
+#[tokio::test]
+async fn restored_member_keeps_the_writes_of_its_first_run_beside_another_restored_one() {
+    let source = Cluster::start(Kind::under_test(), 1, &[]).await;
+    let file = save(&source, "saved.db").await;
+    let mut cluster = Cluster::new(Kind::under_test(), 2, &[]);
+    set_join(&mut cluster.members, Member::peer_url);
+    cluster.members.iter().for_each(|member| restore_alone(member, &file));
+    let [written, other] = &mut cluster.members[..] else { unreachable!() };
+    written.start();
+    wait_until_member_serves(written).await;
+    raft_kv("put own value").endpoints(&[written.endpoint()]).succeeds();
+    written.kill();
+    other.start();
+    wait_until_member_serves(other).await;
+    written.start();
+    wait_until_member_serves(written).await;
+    assert!(stdout(raft_kv("get own").endpoints(&[written.endpoint()]).run()).contains("value"));
+}
+
 /// Restores two members alone, of which only the `repeated` one has the directory of an earlier
 /// restore of an earlier state. Starts the first member.
 async fn restore_again(mut cluster: Cluster, repeated: usize) -> Cluster {
