@@ -10,7 +10,7 @@ mod raftkv;
 mod relay;
 mod routing;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub use etcd::cluster::update_own_peer_urls;
 pub use routing::dispatch;

@@ -1,6 +1,7 @@
 //! The handlers of a running member, called through the in-memory transport.
 
 mod authorization;
+mod responses;
 
 use super::relay::authorize_at_source;
 use super::route;
@@ -9,21 +10,23 @@ use crate::net::budget::ConnectionBudget;
 use crate::net::budget::charge::Charge;
 use crate::net::budget::shares::Resource;
 use crate::node::handle::MemberHandle;
+use crate::node::standby::source::Freshness;
 use crate::node::threads::watching::{self, WatchingThreads};
 use crate::rpc::call::memory::MemoryClient;
-use crate::rpc::call::{Caller, Method};
+use crate::rpc::call::{Caller, Method, status};
 use crate::settings::Config;
 use crate::settings::flags::{self, Invocation};
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
-use replica::{Action, Actor, LeaderContact};
+use replica::{Action, Actor, LeaderContact, ReadState};
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Status};
 
-struct Member(Arc<MemberHandle>);
+pub(crate) struct Member(pub(crate) Arc<MemberHandle>);
 
 impl Member {
     fn open_as(&self, caller: Caller, method: &str) -> MemoryClient {
@@ -39,6 +42,19 @@ impl Member {
         MemoryClient::start(method, &self.0, caller, &budget)
     }
 
+    /// Returns the response of the method with this full path.
+    async fn call_path<A: Message + Default>(
+        &self,
+        path: &str,
+        request: impl Message,
+    ) -> Result<A, Status> {
+        let mut caller = Caller::default();
+        let mut client = self.start(route(&self.0, &mut caller, path)?, caller);
+        client.send(&request);
+        let response = client.next().await;
+        client.finish().await.map(|()| response.expect("success comes with a response"))
+    }
+
     fn open(&self, method: &str) -> MemoryClient {
         self.open_as(Caller::default(), method)
     }
@@ -48,24 +64,36 @@ impl Member {
         method: &str,
         request: impl Message,
     ) -> Result<A, Status> {
-        let mut client = self.open(method);
-        client.send(&request);
-        let response = client.next().await;
-        client.finish().await.map(|()| response.expect("success comes with a response"))
+        self.call_path(&format!("/etcdserverpb.{method}"), request).await
     }
 
-    async fn put(&self, key: &str, value: Bytes) -> Result<pb::PutResponse, Status> {
+    /// Returns the result of `check` while a changed copy of the member's state is published.
+    pub(crate) fn in_state<T>(&self, change: impl Fn(&mut ReadState), check: impl Fn() -> T) -> T {
+        let published = &self.0.published;
+        loop {
+            let mut state = (**published.load()).clone();
+            change(&mut state);
+            let state = Arc::new(state);
+            let (real, result) = (published.swap(Arc::clone(&state)), check());
+            // Retries if the node has published a state meanwhile.
+            if Arc::ptr_eq(&published.compare_and_swap(&state, real), &state) {
+                return result;
+            }
+        }
+    }
+
+    pub(crate) async fn put(&self, key: &str, value: Bytes) -> Result<pb::PutResponse, Status> {
         let key = key.to_owned().into();
         self.call("KV/Put", pb::PutRequest { key, value, ..Default::default() }).await
     }
 }
 
 /// Runs a test against a cluster of one member, on the member's main thread.
-fn with_member(test: impl AsyncFnOnce(Member)) {
+pub(crate) fn with_member(test: impl AsyncFnOnce(Member)) {
     with_flags(&[], test);
 }
 
-fn with_flags(flags: &[&str], test: impl AsyncFnOnce(Member)) {
+pub(crate) fn with_flags(flags: &[&str], test: impl AsyncFnOnce(Member)) {
     let data = tempfile::tempdir().unwrap();
     let words = [
         format!("--data-dir={}", data.path().join("member").display()),
@@ -264,5 +292,47 @@ fn anonymous_call_at_a_relay_is_retryable_while_only_the_source_has_authenticati
         let rights = Some(&*state.cluster.auth);
         let decision = authorize_at_source(rights, &state, &Actor::Anonymous, Action::Administer);
         assert_eq!(decision.unwrap_err().code(), Code::Unavailable);
+    });
+}
+
+/// Runs a test against a relay that has its copy. The source runs on the calling thread.
+pub(crate) fn with_relay(test: impl AsyncFnOnce(Member) + Send + 'static) {
+    let folder = tempfile::tempdir().unwrap();
+    let url = |name: &str| format!("unix://{}", folder.path().join(name).display());
+    let urls = |name| ["listen", "advertise"].map(|it| format!("--{it}-client-urls={}", url(name)));
+    let (of_source, own) = (urls("source"), urls("relay"));
+    let follow = format!("--follow={}", url("source"));
+    with_flags(&[&of_source[0], &of_source[1]], async |source| {
+        source.put("key", Bytes::new()).await.unwrap();
+        let relay = tokio::task::spawn_blocking(move || {
+            let token = "--initial-cluster-token=relay";
+            with_flags(&[&own[0], &own[1], &follow, "--follow-relay", token], async |relay| {
+                while relay.0.standby.link().responding().is_none() || list(&relay).await.is_err() {
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
+                test(relay).await;
+            });
+        });
+        relay.await.unwrap();
+    });
+}
+
+async fn list(member: &Member) -> Result<(), Status> {
+    let request = proto::keys::ListRequest { serializable: true, ..Default::default() };
+    member.call_path("/raftkv.keys.v1.Keys/List", request).await
+}
+
+#[test]
+fn relay_that_cannot_read_the_sources_rights_allows_administration_and_no_read_of_its_copy() {
+    with_relay(async |relay| {
+        let (standby, rights) = (&relay.0.standby, relay.0.standby.source_rights());
+        let source = standby.link().responding().unwrap();
+        // All reads of rights queue behind this one, which is never polled again.
+        let mut stalled = Box::pin(rights.authentication(&source, Freshness::Current));
+        assert!(stalled.as_mut().now_or_never().is_none());
+        let (listed, defragmented) =
+            tokio::join!(list(&relay), relay.call::<()>("Maintenance/Defragment", ()));
+        assert_eq!(listed.unwrap_err().message(), status::silent_source().message());
+        defragmented.unwrap();
     });
 }

@@ -44,6 +44,47 @@ fn call_without_a_user_lacks_the_rights_of_the_relays_certificate() {
 }
 
 #[test]
+fn relayed_watch_that_requires_a_leader_ends_when_the_relay_has_none() {
+    block_on(async {
+        let source = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let follow = format!("--follow=http://{}", source.members[0].endpoint());
+        let mut own = Cluster::start(Kind::RaftKv, 2, &[&follow, RELAY[0]]).await;
+        let connection = crate::support::cluster::connect(&own.members[0]).requiring_leader();
+        let watch = store::Watch::open(&connection).await.unwrap();
+        own.members[1].kill();
+        let end = tokio::time::timeout(crate::support::cluster::START_LIMIT, watch.end()).await;
+        assert_eq!(end.unwrap().message(), "etcdserver: no leader");
+    });
+}
+
+#[test]
+fn relay_that_stops_responds_to_the_renewals_that_it_has_received() {
+    run_alone(async {
+        let source = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let mut own = relay_to(&source, &[]).await;
+        let connection = crate::support::cluster::connect(&own.members[0]);
+        store::grant(&connection, 1).await;
+        let (requests, sent) = unbounded_channel();
+        let renew = || requests.send(pb::LeaseKeepAliveRequest { id: 1 }.encode_to_vec().into());
+        renew().unwrap();
+        let mut renewals =
+            connection.stream("/etcdserverpb.Lease/LeaseKeepAlive", sent).await.unwrap();
+        renewals.message().await.unwrap().unwrap();
+        let watch = store::Watch::open(&connection).await.unwrap();
+
+        source.members[0].pause();
+        renew().unwrap();
+        // The relay serves this call itself, after it has read the renewal.
+        connection.typed::<()>("/etcdserverpb.Cluster/MemberList", &()).await.unwrap();
+        own.members[0].ask_to_stop();
+        watch.end().await;
+        source.members[0].resume();
+        let response = renewals.message().await.unwrap().unwrap();
+        assert!(pb::LeaseKeepAliveResponse::decode(response).unwrap().ttl > 0);
+    });
+}
+
+#[test]
 fn outdated_copy_neither_gives_rights_nor_passes_as_a_backup() {
     block_on(async {
         let (mut source, archive) =

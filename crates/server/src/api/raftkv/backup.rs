@@ -222,3 +222,32 @@ fn archived(bound: Bound) -> pb::ArchivedState {
     (state.revision, state.second) = (bound.revision.0, bound.second);
     state
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::tests::with_flags;
+    use archive::{Cause, Gap};
+    use std::time::Duration;
+    use store::Revision;
+    use tokio::time::Instant;
+
+    #[test]
+    fn status_has_the_history_the_lag_and_the_last_gap() {
+        let archive = tempfile::tempdir().unwrap();
+        let url = format!("--backup-url=file://{}", archive.path().display());
+        with_flags(&[&url, "--backup-unencrypted"], async |member| {
+            let at = |it| Bound { index: raft::Index(1), revision: Revision(it), second: 0 };
+            let upload = UploadStatus {
+                history: "first".to_owned(),
+                complete_at: Instant::now().checked_sub(Duration::from_secs(5)),
+                gaps: vec![Gap { after: at(3), before: Some(at(7)), cause: Cause::NotUploaded }],
+                ..UploadStatus::default()
+            };
+            let status = backup_status(&member.0, &upload);
+            assert_eq!((status.revision, &*status.history), (1, "first"));
+            assert_eq!((status.gap_after_revision, status.gap_before_revision), (3, 7));
+            assert!(status.lag_milliseconds >= 5000);
+        });
+    }
+}

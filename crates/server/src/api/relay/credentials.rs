@@ -186,6 +186,10 @@ pub(super) fn source_token(token: &[u8]) -> HeaderValue {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::tests::with_relay;
+    use futures_util::FutureExt as _;
+    use futures_util::future::maybe_done;
+    use replica::{EtcdAuth, Phase, ROOT, ReadState};
 
     fn client_with(name: &'static str, value: &str) -> Client {
         let mut caller = Caller::default();
@@ -218,5 +222,35 @@ mod tests {
             }
         }
         assert_eq!(all.map(|it| it.is_as_root()), [false, true, true, true]);
+    }
+
+    #[test]
+    fn users_guard_an_open_source_only_if_they_are_enabled_and_not_copied() {
+        with_relay(async |relay| {
+            let (name, roles) = (ROOT.into(), vec![ROOT.to_owned()]);
+            let users = vec![proto::authpb::User { name, roles, ..Default::default() }];
+            let with_root = EtcdAuth { is_enabled: true, revision: 1, users, roles: Vec::new() };
+            let enabled = Arc::new(Auth::from_etcd(with_root).unwrap());
+            let anonymous = Client::of(&Caller::default());
+            for (is_primary, has_users) in [(true, true), (true, false), (false, true)] {
+                let change = |state: &mut ReadState| {
+                    let cluster = Arc::make_mut(&mut state.cluster);
+                    cluster.auth = if has_users { Arc::clone(&enabled) } else { Arc::default() };
+                    if is_primary {
+                        cluster.following.phase = Phase::default();
+                    }
+                };
+                // The first poll reads the state.
+                let mut decision = relay.in_state(change, || {
+                    let mut decision = Box::pin(maybe_done(anonymous.by_own_users(&relay.0)));
+                    decision.as_mut().now_or_never();
+                    decision
+                });
+                decision.as_mut().await;
+                let refusal = decision.as_mut().take_output().unwrap().err().map(|it| it.code());
+                let expected = (is_primary && has_users).then_some(tonic::Code::InvalidArgument);
+                assert_eq!(refusal, expected, "primary: {is_primary}, users: {has_users}");
+            }
+        });
     }
 }

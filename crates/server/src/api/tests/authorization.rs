@@ -3,13 +3,16 @@
 use super::{Member, all_keys, with_flags};
 use crate::api::chunked::read_in_chunks;
 use crate::api::execution::reads::Read;
+use crate::api::routing::peer_port;
 use crate::base::limits::SHORT_READ_KEYS_MAX;
 use crate::base::workers::Length;
+use crate::node::peers::{member_key, pieces::FETCH_PIECES};
 use crate::rpc::call::{Caller, Method};
 use prost::Message;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::watch_request::RequestUnion;
-use proto::{authpb, etcdserverpb as pb, keys, sharing, v3electionpb};
+use proto::{authpb, clients, etcdserverpb as pb, keys, sharing, v3electionpb};
+use std::sync::Arc;
 use tonic::{Code, Status};
 
 /// A user who has logged in.
@@ -82,6 +85,8 @@ fn read_of_a_range_needs_permission_for_more_than_its_first_key() {
         alice.assert_denied("KV/Txn", txn([first, range.clone()].map(Request::RequestRange))).await;
         let list = keys::ListRequest { prefix: "a/".into(), ..Default::default() };
         alice.assert_denied("/raftkv.keys.v1.Keys/List", list).await;
+        let history = keys::HistoryRequest { key: "a/".into(), ..Default::default() };
+        alice.run("/raftkv.keys.v1.Keys/History", history).await;
         let leader = v3electionpb::LeaderRequest { name: "a".into() };
         alice.assert_denied("/v3electionpb.Election/Leader", leader).await;
 
@@ -169,5 +174,55 @@ fn reports_hide_the_archive_and_the_limits_of_other_users() {
         shows::<sharing::RatesListResponse>(users, &sharing("RatesList")).await;
         shows::<proto::status::GatherResponse>(users, gather).await;
         shows::<proto::backup::CoverageResponse>(users, "/raftkv.backup.v1.Archive/Coverage").await;
+    });
+}
+
+#[test]
+fn list_of_leases_has_their_granters_and_only_keys_that_the_user_may_read() {
+    with_users(&[], async |root, alice| {
+        for (id, key) in [(1, "a/"), (2, "closed")] {
+            alice.run("Lease/LeaseGrant", pb::LeaseGrantRequest { id, ttl: 600 }).await;
+            root.run("Lease/LeaseKeepAlive", pb::LeaseKeepAliveRequest { id }).await;
+            let put = pb::PutRequest { key: key.into(), lease: id, ..Default::default() };
+            root.run("KV/Put", put).await;
+        }
+        for (user, expected) in [(root, ["a/", "closed"]), (alice, ["a/", ""])] {
+            let path = "/raftkv.clients.v1.Clients/Leases";
+            let list: clients::LeasesResponse = user.call(path, ()).await.unwrap();
+            assert!(list.leases.iter().all(|it| it.user == "alice"), "{list:?}");
+            assert_eq!(Vec::from_iter(list.leases.into_iter().map(|it| it.key)), expected);
+        }
+    });
+}
+
+#[test]
+fn user_without_a_password_cannot_log_in_after_a_password_change() {
+    with_users(&[], async |root, _| {
+        let (name, password) = (|| "carol".to_owned(), || "secret".to_owned());
+        let options = Some(authpb::UserAddOptions { no_password: true });
+        let add = pb::AuthUserAddRequest { name: name(), options, ..Default::default() };
+        root.run("Auth/UserAdd", add).await;
+        let mut change = pb::AuthUserChangePasswordRequest::default();
+        (change.name, change.password) = (name(), password());
+        root.run("Auth/UserChangePassword", change).await;
+        let login = pb::AuthenticateRequest { name: name(), password: password() };
+        let error = root.0.call::<()>("Auth/Authenticate", login).await.unwrap_err();
+        assert!(error.message().ends_with("no password user"), "{error}");
+    });
+}
+
+#[test]
+fn peer_gets_pieces_unless_the_member_has_neither_a_key_nor_applied_entries() {
+    with_users(&[], async |User(member, _), _| {
+        let admits = |key: &'static str, applied| {
+            let request = member_key::prove(http::Request::post(FETCH_PIECES), key.as_bytes());
+            let request = request.body(()).unwrap();
+            let change = |state: &mut replica::ReadState| {
+                Arc::make_mut(&mut state.cluster).member_key = key.into();
+                state.status.applied = raft::Index(applied);
+            };
+            member.in_state(change, || peer_port::admits(&member.0, &Arc::default(), &request))
+        };
+        assert_eq!([admits("", 1), admits("", 2), admits("key", 1)], [false, true, true]);
     });
 }

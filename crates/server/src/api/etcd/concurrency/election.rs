@@ -239,3 +239,17 @@ fn not_leader() -> Status {
 fn missing_leader() -> Status {
     Status::unknown("\"leader\" field must be provided")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::tests::with_member;
+
+    #[test]
+    fn candidate_that_came_before_the_watch_began_ends_the_wait() {
+        with_member(async |member| {
+            let revision = member.put("e/1", Bytes::new()).await.unwrap().header.unwrap().revision;
+            first_candidate(&member.0, b"e", revision - 1).await.unwrap();
+        });
+    }
+}

@@ -177,3 +177,20 @@ async fn response_to(
         renewal = renew(service, pb::LeaseKeepAliveRequest { id: response.id }).await?;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::tests::with_member;
+    use std::time::Duration;
+
+    #[test]
+    fn delayed_response_has_only_the_remaining_time() {
+        with_member(async |member| {
+            let response = pb::LeaseKeepAliveResponse { ttl: 600, ..Default::default() };
+            let asked_at = Instant::now().checked_sub(Duration::from_secs(5)).unwrap();
+            let sent = response_to(&member.0, Ok(Renewal { response, asked_at })).await.unwrap();
+            assert!((1..=595).contains(&sent.ttl), "{}", sent.ttl);
+        });
+    }
+}
