@@ -141,12 +141,14 @@ impl Execution<'_> {
         let Some(own) = own.filter(|_| is_twin) else {
             return Err(self.exclude(&format!("another cluster runs at {url}")));
         };
+        // The other members of this restore may be on this machine.
+        let is_old = |owner: wal::Identity| other.members.iter().all(|it| it.id != owner.member);
         let other = calls::origin_of(&other);
         let (there, here) = (other.first_revision(), own.first_revision());
         // A higher revision alone proves nothing: a late restore also passes the first uploads of
         // the other member.
         let is_used = || {
-            let used = old_directories::near(&self.dir.root, |_| true, |text| warn!("{text}"));
+            let used = old_directories::near(&self.dir.root, is_old, |text| warn!("{text}"));
             used.is_some_and(|it| it.0 >= old_directories::reused_from(other.revision, there))
         };
         let difference = if !own.is_same_data(other) {

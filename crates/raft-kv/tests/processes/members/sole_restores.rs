@@ -191,6 +191,22 @@ async fn restored_member_joins_at_a_higher_revision_or_one_that_it_has_not_used(
 }
 
 #[tokio::test]
+async fn late_restored_member_joins_one_whose_directory_is_beside_its_own() {
+    let source = Cluster::start(Kind::under_test(), 1, &[]).await;
+    let file = save(&source, "saved.db").await;
+    let mut cluster = Cluster::new(Kind::under_test(), 2, &[]);
+    set_join(&mut cluster.members, Member::peer_url);
+    let beside = cluster.members[0].folder.join("beside");
+    cluster.members[1].set_flag("data-dir", beside.to_str().unwrap());
+    for member in &mut cluster.members {
+        restore_alone(member, &file);
+        member.start();
+        wait_until_member_serves(member).await;
+    }
+    assert_eq!(stdout(client(&cluster, "member list").await).lines().count(), 2);
+}
+
+#[tokio::test]
 async fn restored_member_waits_for_one_without_data_instead_of_being_excluded() {
     let mut cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
     let file = save(&cluster, "saved.db").await;
