@@ -61,7 +61,7 @@ fn relayed_watch_that_requires_a_leader_ends_when_the_relay_has_none() {
 fn relay_that_stops_responds_to_the_renewals_that_it_has_received() {
     run_alone(async {
         let source = Cluster::start(Kind::RaftKv, 1, &[]).await;
-        let mut own = relay_to(&source, &[]).await;
+        let own = relay_to(&source, &[]).await;
         let connection = crate::support::cluster::connect(&own.members[0]);
         store::grant(&connection, 1).await;
         let (requests, sent) = unbounded_channel();

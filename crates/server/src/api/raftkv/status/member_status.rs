@@ -44,13 +44,8 @@ async fn collect_status(service: &MemberHandle) -> StatusResponse {
     let looks = look_twice(service, &known).await;
     let state = service.published.load();
     let health = state.cluster_health(Index(0));
-    // A member that is behind receives the commit index late too, so all are held to the highest.
-    let commits = looks.iter().flatten().map(|(before, now, _)| (before.commit, now.commit));
-    let commits = commits.fold((0, 0), |max, it| (it.0.max(max.0), it.1.max(max.1)));
-    let lags = known.present().zip(looks).map(|(member, look)| {
-        let (before, now, between) = look?;
-        let before = Sample { commit: commits.0, ..before };
-        let mut lag = lag(before, Sample { commit: commits.1, ..now }, between);
+    let lags = known.present().zip(lags(&looks)).map(|(member, lag)| {
+        let mut lag = lag?;
         // A time of 0 is what tools wait for before they stop the next member.
         let is_healthy = health.tolerated_failures.is_some()
             && health.members.get(&member.id).is_some_and(|it| it.ailment.is_none());
@@ -118,6 +113,18 @@ fn state_of(state: &ReadState, id: NodeId) -> MemberState {
     }
 }
 
+/// Returns the lag of each member that has responded.
+fn lags(looks: &[Option<(Sample, Sample, Duration)>]) -> impl Iterator<Item = Option<Lag>> {
+    // A member that is behind receives the commit index late too, so all are held to the highest.
+    let commits = looks.iter().flatten().map(|(before, now, _)| (before.commit, now.commit));
+    let commits = commits.fold((0, 0), |max, it| (it.0.max(max.0), it.1.max(max.1)));
+    looks.iter().map(move |look| {
+        let (before, now, between) = (*look)?;
+        let before = Sample { commit: commits.0, ..before };
+        Some(lag(before, Sample { commit: commits.1, ..now }, between))
+    })
+}
+
 /// Tells from two looks how far a member is behind, and when it will have caught up.
 fn lag(before: Sample, now: Sample, between: Duration) -> Lag {
     let millis = (between.as_millis() as u64).max(1);
@@ -156,5 +163,14 @@ mod tests {
         assert_eq!(time((1000, 0, 0), (1400, 300, 0)), None);
         assert_eq!(time((1000, 0, 900), (1400, 0, 600)), Some(2000));
         assert_eq!(time((1000, 0, 900), (1000, 0, 900)), None);
+    }
+
+    #[test]
+    fn member_that_has_applied_all_that_it_knows_lags_behind_the_highest_commit() {
+        let at = |index| Sample { commit: index, applied: index, missing_bytes: 0 };
+        let look = |before, now| Some((at(before), at(now), Duration::from_secs(1)));
+        let looks = [look(100, 300), None, look(1000, 1100)];
+        let found = lags(&looks).map(|lag| lag.map(|it| (it.entries, it.milliseconds)));
+        assert_eq!(Vec::from_iter(found), [Some((800, Some(8000))), None, Some((0, Some(0)))]);
     }
 }
