@@ -177,7 +177,7 @@ fn readers_find_no_damage_while_the_log_is_written_and_replaced() {
 fn wiped_directory_stays_lost_until_its_own_lock_returns() {
     with_each_disk(|disk| {
         let _wal = Wal::create(disk.clone(), IDENTITY, options()).unwrap();
-        let away = tempfile::tempdir().unwrap();
+        let away = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         for file in std::fs::read_dir(disk.path()).unwrap().map(Result::unwrap) {
             std::fs::rename(file.path(), away.path().join(file.file_name())).unwrap();
         }
