@@ -89,7 +89,9 @@ impl Years {
             self.clock.set_offset(day as i64 * DAY);
             let number = if day < 3 { day } else { self.cluster.leader().await };
             let member = &mut self.cluster.members[number];
-            assert!(member.terminate().success());
+            // `terminate` would block this test's connections, for which the member then waits.
+            member.ask_to_stop();
+            assert!(member.ends().await.success());
             member.wrapper = ["env".to_owned()].into_iter().chain(self.clock.variables()).collect();
             member.start();
             wait_until_member_serves(member).await;
