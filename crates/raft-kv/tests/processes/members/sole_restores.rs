@@ -191,6 +191,28 @@ async fn restored_member_joins_at_a_higher_revision_or_one_that_it_has_not_used(
 }
 
 #[tokio::test]
+async fn restored_member_joins_at_its_own_revision_although_its_old_directory_has_reached_it() {
+    let source = Cluster::start(Kind::under_test(), 1, &[]).await;
+    put(&source, "key value").await;
+    let file = save(&source, "saved.db").await;
+    let mut cluster = Cluster::new(Kind::under_test(), 2, &[]);
+    set_join(&mut cluster.members, Member::peer_url);
+    let restore_and_start = async |member: &mut Member| {
+        restore_alone_with(member, &file, "--bump-revision=0");
+        member.start();
+        wait_until_member_serves(member).await;
+    };
+    let late = &mut cluster.members[1];
+    restore_and_start(late).await;
+    late.terminate();
+    fs::rename(late.data_dir(), late.folder.join("data.old")).unwrap();
+    for member in &mut cluster.members {
+        restore_and_start(member).await;
+    }
+    assert_eq!(stdout(client(&cluster, "member list").await).lines().count(), 2);
+}
+
+#[tokio::test]
 async fn late_restored_member_joins_one_whose_directory_is_beside_its_own() {
     let source = Cluster::start(Kind::under_test(), 1, &[]).await;
     let file = save(&source, "saved.db").await;
