@@ -147,7 +147,7 @@ impl World {
         self.note_promotion(side);
         let mut life = self.life();
         (life.may_overlap, life.is_cutover_overruled) = (true, true);
-        life.was_copy_promoted = before.detached_at() > 0;
+        life.side(side).was_promoted_as_copy = before.detached_at() > 0;
         life.side(side).has_abandoned_generation = false;
         // It has never heard of the other cluster, or that was replaced by one with a new id.
         if before.counterpart() != other.id.get() {
@@ -167,7 +167,8 @@ impl World {
     fn note_promotion(&self, side: Side) {
         self.cluster(side).end_tokens();
         let mut life = self.life();
-        (life.newest, life.was_copy_promoted) = (Some(side), false);
+        life.newest = Some(side);
+        life.side(side).was_promoted_as_copy = false;
         life.side(side).predecessor = Some(self.cluster(side).following().source);
         life.side(side).orders.clear();
         life.side(side).has_claim = true;
@@ -204,10 +205,11 @@ impl World {
         // No cluster knows which revisions a restore has used again.
         if life.restored_at.is_none() {
             let common = own.successor().unwrap().common_revision;
+            let is_from_copy = life.side(side.other()).was_promoted_as_copy;
             // With these two, the status names no range; the monitor checks that.
             assert!(
                 common <= 1
-                    || shared.iter().all(|it| *it <= common || life.was_copy_promoted)
+                    || shared.iter().all(|it| *it <= common || is_from_copy)
                         && only_here.iter().all(|it| *it > common),
                 "the older cluster knows which revisions only it has: after {common}, {only_here:?}"
             );

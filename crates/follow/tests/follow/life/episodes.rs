@@ -69,6 +69,8 @@ fn regression_seeds_break_no_rule() {
         830_000_452,
         // The simulated operator had read the advice only before the retry of a failed copy.
         830_001_139,
+        // A rule had forgotten the promotion of a detached copy at the other cluster's failover.
+        724_724_518,
     ] {
         println!("RAFT_KV_SEED={seed} RAFT_KV_RUNS=1");
         simulate(seed, &mut Reached::default());

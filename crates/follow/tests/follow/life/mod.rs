@@ -43,9 +43,6 @@ pub struct Life {
     /// Whether a restore has lowered the highest generation, or erased the record of an abandoned
     /// one. Older backups may then outrank the primary, and no cluster can tell.
     is_rewound: bool,
-    /// Whether the last promotion was that of a detached copy, which does not know how far the other
-    /// cluster has followed it since.
-    was_copy_promoted: bool,
     /// Whether a cluster was detached or has withdrawn, since one of them last began to follow.
     has_left: bool,
     /// The cluster that no operator claims, while the other is used for a rehearsal.
@@ -70,6 +67,9 @@ struct Record {
     /// Whether an operator has promoted it or the cluster of its backup, and it has not withdrawn or
     /// followed since.
     has_claim: bool,
+    /// Whether it was a detached copy at its last promotion, and so does not know how far the other
+    /// cluster had followed it.
+    was_promoted_as_copy: bool,
     /// The time of its last entry or restore before which that claim was in force.
     claimed_at: Option<Instant>,
 }
