@@ -89,6 +89,8 @@ pub enum Input {
         /// The new [`Config::admitted_bytes_max`](crate::Config::admitted_bytes_max).
         admitted_bytes_max: usize,
     },
+    /// The process now has this much memory for long values, including what they take already.
+    MemoryForValues(u64),
     /// This member's part in following another cluster has changed.
     Following(crate::FollowingHealth),
     /// The facts that the driver supplies for the health report have changed.

@@ -84,6 +84,8 @@ pub struct Replica {
     time_records: TimeRecords,
     archiving: Archiving,
     value_wait: ValueWait,
+    /// The last [`Input::MemoryForValues`].
+    memory_for_values: u64,
     /// Set once this release cannot follow the log. Nothing is applied or written afterwards.
     unsupported: Option<Unsupported>,
 }
@@ -147,6 +149,7 @@ impl Replica {
             time_records: TimeRecords::default(),
             archiving: Archiving::default(),
             value_wait: ValueWait::default(),
+            memory_for_values: u64::MAX,
             unsupported,
         };
         replica.timelines.note_logs(&mut replica.context);

@@ -59,6 +59,7 @@ impl Replica {
             Input::Fetched(fetch, entries) => self.on_fetched(fetch, entries),
             Input::Defragment { request } => self.on_defragment(request),
             Input::Resized { space, admitted_bytes_max } => self.resize(space, admitted_bytes_max),
+            Input::MemoryForValues(bytes) => self.memory_for_values = bytes,
             Input::DiskSpace(space) => self.on_disk_space(space),
             Input::DiskProbed(took) => self.health.disk_speed.note(took),
             Input::ProbeDisk => self.health.disk_probes.request(),

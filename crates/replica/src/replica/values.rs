@@ -17,7 +17,8 @@ use store::CommandValues;
 /// Blocks that release their old files in one round: a fraction of a millisecond.
 const ADOPTED_BLOCKS_MAX: usize = 256;
 
-/// Unwritten values may take at least the cache's memory divided by this, however many keys there are.
+/// Unwritten values may take at least the cache's memory divided by this, however many keys there are,
+/// and however short memory is.
 const UNWRITTEN_PART_MIN: u64 = 4;
 
 /// Longest election timeouts, each twice the configured one, after which a leader transfers its leadership.
@@ -106,11 +107,13 @@ impl Replica {
             self.context.has_news = true;
         }
         if let Some(bytes) = self.space.limits.cache_bytes {
-            let for_values = bytes.saturating_sub(store.memory());
+            let kept = bytes / UNWRITTEN_PART_MIN;
+            let for_values =
+                bytes.saturating_sub(store.memory()).min(self.memory_for_values.max(kept));
             // Without peers, only memory can replace a value that the disk has corrupted.
             store.as_view().cache().bound_history(!self.context.node.is_alone());
             store.as_view().cache().resize(for_values);
-            self.checkpoints.unwritten.bytes_max = for_values.max(bytes / UNWRITTEN_PART_MIN);
+            self.checkpoints.unwritten.bytes_max = for_values.max(kept);
         }
     }
 

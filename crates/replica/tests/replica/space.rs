@@ -930,6 +930,28 @@ fn defragmenting_plans_again_if_its_space_was_taken_meanwhile() {
 }
 
 #[test]
+fn long_values_take_only_the_free_memory_but_keep_a_quarter_of_the_share() {
+    let limits = SpaceLimits { cache_bytes: Some(400_000), ..NO_LIMITS };
+    let applied_puts = [u64::MAX, 200_000, 100_000, 0].map(|memory| {
+        let (mut cluster, leader) = cluster_with(1, limits, 4 << 20);
+        cluster.hung = Some(Vec::new());
+        cluster.round(leader, vec![Input::MemoryForValues(memory)]);
+        let before = cluster.status(leader).applied;
+        for number in 0..300 {
+            cluster.put(leader, &format!("key{number}"), &"v".repeat(2000));
+            cluster.settle();
+        }
+        let applied = cluster.status(leader).applied;
+        cluster.round(leader, vec![Input::MemoryForValues(u64::MAX)]);
+        cluster.tick(1);
+        assert_eq!(cluster.status(leader).applied > applied, memory < u64::MAX);
+        applied.0 - before.0
+    });
+    let [ample, half, quarter, none] = applied_puts;
+    assert!(ample > half && half > quarter && quarter == none && none >= 50, "{applied_puts:?}");
+}
+
+#[test]
 fn deletes_continue_while_checkpoints_fail_at_all_members() {
     let limits = SpaceLimits { cache_bytes: Some(20_000), ..NO_LIMITS };
     let (mut cluster, leader) = cluster_with(3, limits, 4 << 20);

@@ -1,4 +1,4 @@
-//! Keeps the budgets in step with the memory that the member has, and with its limit.
+//! Keeps the budgets and the cache in step with the memory that the member has, and with its limit.
 
 use crate::base::limits::{
     CONNECTION_BYTES, CONNECTIONS_KEPT, FIRST_RESPONSE_BYTES, FREED_MEMORY_BYTES,
@@ -20,7 +20,7 @@ use tracing::warn;
 
 /// Runs for as long as the member does.
 pub async fn follow(member: Arc<MemberHandle>, inbox: NodeInbox) {
-    let (mut limit_read_at, mut is_short) = (Instant::now(), false);
+    let (mut limit_read_at, mut is_short, mut for_values) = (Instant::now(), false, u64::MAX);
     loop {
         if limit_read_at.elapsed() >= RESIZE_INTERVAL {
             limit_read_at = Instant::now();
@@ -28,6 +28,10 @@ pub async fn follow(member: Arc<MemberHandle>, inbox: NodeInbox) {
         }
         let free = free_memory(&member);
         member.resources.shares.set_free_memory(free);
+        let before = std::mem::replace(&mut for_values, memory_for_values(&member, free));
+        if for_values != before {
+            let _ = inbox.send(NodeEvent::Inputs(vec![Input::MemoryForValues(for_values)]).into());
+        }
         // It stays short a little longer, or the returned memory itself would end the shortage.
         if is_short != (free < FREED_MEMORY_BYTES << u8::from(is_short)) {
             is_short = !is_short;
@@ -51,6 +55,17 @@ fn free_memory(member: &MemberHandle) -> isize {
     let expected = member.resources.shares.connections_before_a_response() * FIRST_RESPONSE_BYTES;
     let signed = |bytes: u64| isize::try_from(bytes).unwrap_or(isize::MAX);
     signed(limit - margin(limit)) - signed(resident + expected as u64)
+}
+
+/// Returns the memory that long values may take. Budgets may have taken the unused part of the store's
+/// share, and a client that does not read keeps it.
+fn memory_for_values(member: &MemberHandle, free: isize) -> u64 {
+    let published = member.published.load();
+    let cache = published.view.cache();
+    let Usage { unwritten, cached, headers, .. } = cache.usage();
+    let used = unwritten + cached + headers + cache.retention.bytes();
+    // With ample memory the result is constant, so nothing is sent.
+    used.saturating_add_signed(free as i64).min(member.setup.memory().store)
 }
 
 fn margin(limit: u64) -> u64 {
