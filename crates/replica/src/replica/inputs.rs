@@ -21,11 +21,7 @@ impl Replica {
             Input::Archived(index) => self.archiving.archived = index,
             Input::CheckpointWanted => self.checkpoints.request_after(0, &self.context),
             Input::Peer(from, message) => self.on_peer(from, message, outbox),
-            Input::Disconnected(peer) => {
-                self.context.node.disconnected(peer);
-                self.context.supported_levels.forget(peer);
-                self.health.forget(peer);
-            }
+            Input::Disconnected(peer) => self.on_disconnected(peer),
             Input::NotSent(peer, PeerMessage::Refused { boot_id, sequences }) => {
                 self.context.proposals.not_sent(peer, boot_id, &sequences);
             }
@@ -73,6 +69,12 @@ impl Replica {
             Input::Transfer { request, to } => self.on_transfer(request, to, outbox),
             Input::Cancel(request) => _ = self.cancelled.insert(request),
         }
+    }
+
+    fn on_disconnected(&mut self, peer: NodeId) {
+        self.context.node.disconnected(peer);
+        self.context.supported_levels.forget(peer);
+        self.health.forget(peer);
     }
 
     fn on_supports(&mut self, peer: NodeId, support: Support, outbox: &mut Outbox) {
