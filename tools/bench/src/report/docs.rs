@@ -10,6 +10,8 @@ use crate::programs::root;
 use crate::selection::HEADLINE;
 
 const PERFORMANCE: &str = "docs/reference/performance.md";
+/// The folder of the charts, relative to [`PERFORMANCE`], which shows them.
+const IMAGES: &str = "../images/";
 const BENCHMARKS: &str = "docs/reference/benchmarks.md";
 /// The section of the measurements that are outside the headline and have no section of their own.
 const FURTHER: &str = "further";
@@ -32,7 +34,7 @@ pub fn write(mut findings: Findings, sections: &[&str]) -> Result {
         return Ok(());
     }
     for chart in plots::all(&findings) {
-        let path = root().join("docs/images").join(chart.file_name);
+        let path = root().join(PERFORMANCE).with_file_name(IMAGES).join(chart.file_name);
         fs::write(&path, chart.svg).context(path.display())?;
     }
     write_pages(&findings, None)?;
@@ -52,7 +54,7 @@ fn write_pages(findings: &Findings, section: Option<&str>) -> Result {
             continue;
         };
         if page == Page::Guide && section.is_none() {
-            text += &plots::links(findings, "images/");
+            text += &plots::links(findings, IMAGES);
         }
         rewrite(path, section, &text)?;
     }
@@ -105,6 +107,11 @@ mod tests {
         assert_eq!(new, format!("a\n{begin}\n\nnew\n\n{end}\nb\n"));
         assert_eq!(replaced(&new, own, "new\n").unwrap(), new);
         assert_eq!(replaced(&new, &marks(Some("cost-backup")), "new"), None);
+    }
+
+    #[test]
+    fn links_lead_from_the_page_to_its_charts() {
+        assert!(root().join(PERFORMANCE).with_file_name(IMAGES).join("puts.svg").is_file());
     }
 
     #[test]
