@@ -53,6 +53,7 @@ async fn all_metrics(program: Option<PathBuf>) -> BTreeSet<String> {
         member.set_flag("trusted-ca-file", ca_file.to_str().unwrap());
         member.set_flag("cert-file", certificate.to_str().unwrap());
         member.set_flag("key-file", key.to_str().unwrap());
+        member.set_flag("backup-unencrypted", "true");
         member.set_flag("metrics", "extensive");
         member.set_flag("warning-apply-duration", "1ns");
         // Only a leader has the metrics of the backup, so the leader must not change.
