@@ -1,14 +1,17 @@
 //! The fields of responses and of writes that clients act on.
 
 use super::{Member, all_keys, with_member};
+use crate::base::limits::WATCH_LONG_BYTES;
+use crate::node::threads::watching;
 use crate::rpc::call::Caller;
+use crate::rpc::call::memory::MemoryClient;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use proto::{etcdserverpb as pb, keys, v3electionpb as election};
 
 /// Adds a candidate to the election `e`, as a client does that uses no election service.
-async fn add_candidate(member: &Member, key: &str, value: &'static str) {
-    member.put(key, value.into()).await.unwrap();
+async fn add_candidate(member: &Member, key: &str, value: &str) {
+    member.put(key, value.to_owned().into()).await.unwrap();
 }
 
 #[test]
@@ -31,21 +34,56 @@ fn oldest_candidate_leads_and_its_proclamation_keeps_the_lease() {
     });
 }
 
+/// Returns an observer that is blocked between its read of the value `first` and its watch, while
+/// the leader writes these `values`.
+async fn slow_observer(member: &Member, values: &[&str]) -> MemoryClient {
+    add_candidate(member, "e/1", "first").await;
+    let observer = member.open_path(Caller::default(), "/v3electionpb.Election/Observe");
+    observer.stop_reading();
+    observer.send(&election::LeaderRequest { name: "e".into() });
+    // These reads pass their barriers after the observer's read.
+    for _ in 0..2 {
+        member.call::<()>("KV/Range", all_keys()).await.unwrap();
+    }
+    for value in values {
+        add_candidate(member, "e/1", value).await;
+    }
+    observer
+}
+
+async fn assert_observes(mut observer: MemoryClient, values: &[&str]) {
+    for value in values {
+        let response: election::LeaderResponse = observer.next().await.unwrap();
+        assert_eq!(response.kv.unwrap().value, value);
+    }
+}
+
 #[test]
-fn slow_observer_gets_a_value_that_was_written_while_its_response_was_blocked() {
+fn slow_observer_gets_each_value_that_was_written_while_its_response_was_blocked() {
     with_member(async |member| {
-        add_candidate(&member, "e/1", "first").await;
-        let mut observer = member.open_path(Caller::default(), "/v3electionpb.Election/Observe");
-        observer.stop_reading();
-        observer.send(&election::LeaderRequest { name: "e".into() });
-        // These reads pass their barriers after the observer's read.
-        for _ in 0..2 {
-            member.call::<()>("KV/Range", all_keys()).await.unwrap();
-        }
-        add_candidate(&member, "e/1", "second").await;
-        while observer.next::<election::LeaderResponse>().await.unwrap().kv.unwrap().value
-            != "second"
-        {}
+        let observer = slow_observer(&member, &["second", "third"]).await;
+        assert_observes(observer, &["first", "second", "third"]).await;
+    });
+}
+
+#[test]
+fn observer_whose_watch_is_compacted_rereads_the_leader() {
+    with_member(async |member| {
+        let observer = slow_observer(&member, &["second", "third"]).await;
+        let revision = member.0.published.load().view.revision().0;
+        let compact = pb::CompactionRequest { revision, physical: true };
+        member.call::<()>("KV/Compact", compact).await.unwrap();
+        assert_observes(observer, &["first", "third"]).await;
+    });
+}
+
+#[test]
+fn observer_whose_event_is_unsendable_rereads_the_leader() {
+    with_member(async |member| {
+        watching::limit_long_responses(WATCH_LONG_BYTES);
+        let long = "x".repeat(2 * WATCH_LONG_BYTES);
+        let observer = slow_observer(&member, &[&long, "third", "fourth"]).await;
+        assert_observes(observer, &["first", "fourth"]).await;
     });
 }
 

@@ -370,3 +370,16 @@ impl Drop for WatchStream {
         });
     }
 }
+
+/// Makes a long response unsendable if it exceeds `bytes`. No stream may be open.
+#[cfg(test)]
+pub fn limit_long_responses(bytes: usize) {
+    let hub = Hub::new(Limits {
+        work_max: WATCH_WORK_MAX,
+        response_bytes: bytes,
+        response_bytes_max: bytes,
+        fragment_bytes: bytes,
+        long_bytes: bytes,
+    });
+    with(|watching| watching.hub = hub);
+}

@@ -427,3 +427,36 @@ pub fn as_unknown(status: Status) -> Status {
         Status::unknown(status.message())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::tests::with_member;
+    use crate::base::limits::SHORT_READ_KEYS_MAX;
+    use futures_util::FutureExt as _;
+    use futures_util::future::try_join_all;
+
+    #[test]
+    fn release_between_the_read_of_the_waiters_and_the_watch_ends_the_wait() {
+        with_member(async |member| {
+            let (service, actor) = (&member.0, &Actor::Anonymous);
+            let add = || enqueue(service, (actor, None), b"lock", 0, Bytes::new());
+            let (owner, next) = (add().await.unwrap(), add().await.unwrap());
+            // A queue of this length is read on the two reader threads, which are blocked here.
+            let _later = try_join_all((0..SHORT_READ_KEYS_MAX).map(|_| add())).await.unwrap();
+            let blocked = [(); 2].map(|()| {
+                let (unblock, unblocked) = std::sync::mpsc::channel::<()>();
+                let readers = &service.resources.executors.readers;
+                (unblock, readers.run(Holder::default(), Length::Medium, move |_| unblocked.recv()))
+            });
+            let mut wait = std::pin::pin!(next.until_oldest());
+            assert!(wait.as_mut().now_or_never().is_none());
+            assert_eq!(service.setup.metrics.clients.watch_streams.get(), 0);
+
+            let release = delete(&owner.key);
+            change_waiter(service, actor, &owner.key, owner.created, release).await.unwrap();
+            drop(blocked);
+            wait.await.unwrap();
+        });
+    }
+}
