@@ -226,7 +226,7 @@ fn archived(bound: Bound) -> pb::ArchivedState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::tests::with_flags;
+    use crate::api::tests::{with_flags, with_member};
     use archive::{Cause, Gap};
     use std::time::Duration;
     use store::Revision;
@@ -248,6 +248,29 @@ mod tests {
             assert_eq!((status.revision, &*status.history), (1, "first"));
             assert_eq!((status.gap_after_revision, status.gap_before_revision), (3, 7));
             assert!(status.lag_milliseconds >= 5000);
+        });
+    }
+
+    #[test]
+    fn upload_status_of_the_previous_role_is_ignored() {
+        // Without an archive, no uploader overwrites the reports.
+        with_member(async |member| {
+            for (was_leader, is_leader, expected) in [
+                (true, true, Health::Running),
+                (false, true, Health::Starting),
+                (true, false, Health::Standby),
+            ] {
+                member.0.backup.report(UploadStatus {
+                    is_leader: was_leader,
+                    is_restorable: true,
+                    ..UploadStatus::default()
+                });
+                let found = member.in_state(
+                    |state| state.status.leader = is_leader.then_some(state.status.id),
+                    || upload_status(&member.0),
+                );
+                assert_eq!(found.health(Duration::ZERO), expected);
+            }
         });
     }
 }
