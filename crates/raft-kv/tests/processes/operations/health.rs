@@ -90,6 +90,10 @@ fn stalled_disks_of_an_idle_cluster_show_in_every_signal() {
             (&row["ailment"], &row["toleratedFailures"]),
             (&"disk_stalled".into(), &0.into())
         );
+        // A time of 0 would tell a program that it may stop the next member.
+        let rows = Client::new(leader.endpoint()).unwrap().member_status().await.unwrap().members;
+        let lag = rows.iter().find(|row| row.name == "m3").unwrap().lag;
+        assert_ne!(lag.and_then(|it| it.milliseconds), Some(0));
         assert!(run(&cluster, "member can-stop m2").unwrap_err().contains(&format!("m3: {CAUSE}")));
         succeeds(&cluster, "member can-stop m3");
         let mut wait = Running::start(&[third.endpoint()], "member wait m3");

@@ -152,6 +152,22 @@ fn lag(before: Sample, now: Sample, between: Duration) -> Lag {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::tests::with_member;
+
+    #[test]
+    fn member_is_a_voter_only_while_both_the_list_and_consensus_have_it() {
+        with_member(async |member| {
+            let mut state = (**member.0.published.load()).clone();
+            let (id, membership) = (state.status.id, Arc::clone(&state.membership));
+            assert_eq!(state_of(&state, id), MemberState::Voter);
+            state.membership = Arc::new(raft::Membership::new([NodeId(!id.0)]));
+            assert_eq!(state_of(&state, id), MemberState::Joining);
+            state.membership = membership;
+            state.known_members.leaving = std::mem::take(&mut state.known_members.all);
+            state.known_members.removed = Arc::new([id].into());
+            assert_eq!(state_of(&state, id), MemberState::Leaving);
+        });
+    }
 
     #[test]
     fn the_time_to_catch_up_follows_from_how_fast_the_gap_closes() {
@@ -163,6 +179,13 @@ mod tests {
         assert_eq!(time((1000, 0, 0), (1400, 300, 0)), None);
         assert_eq!(time((1000, 0, 900), (1400, 0, 600)), Some(2000));
         assert_eq!(time((1000, 0, 900), (1000, 0, 900)), None);
+    }
+
+    #[test]
+    fn rates_are_per_second() {
+        let at = |applied, missing_bytes| Sample { commit: 1000, applied, missing_bytes };
+        let found = lag(at(100, 900), at(150, 600), Duration::from_millis(500));
+        assert_eq!((found.entries_per_second, found.bytes_per_second), (100, 600));
     }
 
     #[test]
