@@ -1,6 +1,7 @@
 //! No restore or recovery reuses a revision, unless the operator asks for that.
 
 use std::fs;
+use std::path::Path;
 
 use crate::support::archive::{Archive, until_archived};
 use crate::support::block_on;
@@ -88,6 +89,22 @@ fn sole_member_passes_the_revisions_in_old_directories_and_the_archive() {
         [old, member.data_dir()].iter().for_each(|it| fs::remove_dir_all(it).unwrap());
         let variable = [format!("RAFTKV_BACKUP_URL={}", archive.url)];
         assert_prints(&run(&variable, &restore).await, true, &["now 3000000001"]);
+    });
+}
+
+#[test]
+fn data_directory_counts_for_its_neighbour_but_not_for_itself() {
+    block_on(async {
+        let mut cluster = with_key(1).await;
+        // This writes a checkpoint.
+        raft_kv("defrag").endpoints(&cluster.endpoints()).succeeds();
+        let (reached, member) = (revision(&cluster).await, &mut cluster.members[0]);
+        member.terminate();
+        let near = |data_dir: &Path| {
+            server::old_directories::near(data_dir, |_| true, |warning| panic!("{warning}"))
+        };
+        assert_eq!(near(&member.folder.join("neighbour")).unwrap().0, reached);
+        assert_eq!(near(&member.data_dir()), None);
     });
 }
 
