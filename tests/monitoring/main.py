@@ -179,7 +179,10 @@ def exhaust_resources(cluster: Cluster) -> None:
     # A file in the place of the archive's directory refuses even root.
     cluster.archive.rename(FOLDER / "moved-archive")
     cluster.archive.touch()
-    load = cluster.start_client("bench put --clients=1 --rate=20 --value-size=50000 --duration=2m")
+    # Each put has its own key, because the leader would discard overwritten values.
+    load = cluster.start_client(
+        "bench put --clients=1 --rate=20 --sequential --value-size=50000 --duration=2m"
+    )
     wait_for_alerts(
         "RaftKvBackupFailing", "RaftKvQuotaNearlyFull", "RaftKvAlarm", "etcdDatabaseQuotaLowSpace"
     )

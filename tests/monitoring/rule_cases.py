@@ -67,6 +67,7 @@ def follow_state(state: str, minutes: int) -> tuple[int, list[Series], list[Seri
 
 
 SIZE = ("etcd_mvcc_db_total_size_in_bytes", "etcd_server_quota_backend_bytes")
+LASTING = "raftkv_store_quota_usage_ratio"
 PREFIX = 'raftkv_prefix_quota_usage_ratio{prefix="a/"}'
 EXHAUSTED = (PUTS % "OK", PUTS % "ResourceExhausted")
 REFUSALS = "raftkv_prefix_quota_refusals_total"
@@ -131,7 +132,11 @@ CASES: dict[str, tuple[int, list[Series], list[Series]]] = {
     "RequestsSlow": (15, [pair(*SLOW, "0+100x15", "0+2x15")], [pair(*SLOW, "0+1000x15", "0+2x15")]),
     "DiskSlow": (15, [histogram(SYNCS, 98)], [histogram(SYNCS, 99.5)]),
     "PeerLinkSlow": (15, [histogram(PINGS, 80)], [histogram(PINGS, 95)]),
-    "QuotaNearlyFull": (11, [pair(*SIZE, 81, 100)], [pair(*SIZE, 79, 100), pair(*SIZE, 81)]),
+    "QuotaNearlyFull": (
+        11,
+        [{LASTING: "0.81x11"}],
+        [{LASTING: "0.79x11", **pair(*SIZE, 90, 100)}, {LASTING: "1x8 0.5 1 1"}],
+    ),
     "PrefixQuotaNearlyFull": (
         11,
         [{PREFIX: "0.91x11"}, pair(PREFIX, PREFIX + "@b", 1, 1)],

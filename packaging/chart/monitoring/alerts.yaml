@@ -182,14 +182,13 @@ groups:
 
   - name: raft-kv-resources
     rules:
+      # The ratio omits the history that the leader discards, which may fill 90% of a healthy store.
       - alert: RaftKvQuotaNearlyFull
-        expr: |
-          etcd_mvcc_db_total_size_in_bytes{job=~".*raft-kv.*"}
-          / etcd_server_quota_backend_bytes{job=~".*raft-kv.*"} > 0.8
+        expr: raftkv_store_quota_usage_ratio{job=~".*raft-kv.*"} > 0.8
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: 'The store of {{ $labels.instance }} of {{ $labels.job }} takes {{ $value | humanizePercentage }} of its quota.'
+          summary: 'Data that no automatic compaction frees takes {{ $value | humanizePercentage }} of the quota of {{ $labels.instance }} of {{ $labels.job }}.'
           runbook: docs/monitoring.md#alerts
 
       # Every member reports the same quotas. The prefix is quoted, because it may be empty.
