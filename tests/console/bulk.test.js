@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { readFile } from "node:fs/promises";
 import { test } from "node:test";
-import { confirm, logIn, openConsole, press, see } from "./support/browser.js";
+import { confirm, go, logIn, openConsole, press, see, seeNo } from "./support/browser.js";
 import { BINARY, Cluster, numbered } from "./support/cluster.js";
 
 /** @param {import("playwright-core").Page} page @param {Buffer | string} contents */
@@ -86,6 +86,25 @@ test("import of an invalid, forbidden or oversized file changes nothing", async 
   await press(page.locator("dialog"), "Import");
   await see(page, "dialog .notice", "of the quota are free");
   assert.equal(await cluster.get("a"), undefined);
+});
+
+test("import into a store that is full of history waits until the leader makes space", async (t) => {
+  const cluster = await Cluster.start(t, 1, ["--quota-backend-bytes=8MiB"]);
+  for (let version = 0; version < 70; version++) await cluster.put("busy", "x".repeat(100_000));
+  const page = await openConsole(t, cluster.members[0].url);
+  await see(page, ".stat", /Disk: 8\d.*% of 8 MiB.*without history/);
+  await seeNo(page, ".stat.warn, .stat.bad", "Store size");
+
+  await go(page, "keys");
+  await review(page, fileOf(numbered("k", 30), "x".repeat(100_000)));
+  // The history may be old enough already, so that the member itself would refuse nothing.
+  const json = { code: 8, message: "etcdserver: mvcc: database space exceeded" };
+  await see(page, "dialog", "Create 30 missing keys");
+  await page.route("**/kv/txn*", (route) => route.fulfill({ status: 429, json }), { times: 4 });
+  await press(page.locator("dialog"), "Import");
+  await see(page, "dialog", "waiting for space");
+  await page.locator("dialog").waitFor({ state: "detached", timeout: 60_000 });
+  assert.equal((await cluster.get("k000029"))?.length, 100_000);
 });
 
 test("import reports a concurrent write, a cancellation and a failure, and can resume", async (t) => {

@@ -136,8 +136,10 @@ test("alarm, quota, backup and certificate expiry are shown", async (t) => {
   member.start();
   await see(page, ".stat", /Certificates.* days left--cert-file of m1/);
 
+  // Live keys beyond nine tenths of the quota keep the alarm active.
+  let keys = 0;
   const isRefused = () =>
-    cluster.put("large", "x".repeat(300_000)).then(
+    cluster.put(`large/${keys++}`, "x".repeat(320_000)).then(
       () => false,
       (error) => /space exceeded/.test(error),
     );

@@ -17,6 +17,10 @@ const BATCH_KEYS_MAX = 127;
 /** In base64, this still fits the 1 MiB that proxies often allow. */
 const BATCH_BYTES_MAX = 512 << 10;
 const TOO_BIG = /too many operations|request is too large|JSON: too large|larger than max/;
+/** The refusals that end once the leader may discard the newest history. */
+const LACKS_SPACE = /^(database space exceeded|the history below the prefix)/;
+const SPACE_WAIT_MILLISECONDS = 60_000;
+const SPACE_PAUSE_MILLISECONDS = 250;
 
 /** @param {unknown} error */
 const isTooBig = (error) => error instanceof ApiError && TOO_BIG.test(error.message);
@@ -39,9 +43,10 @@ export function withCurrent(puts, signal) {
 /**
  * Writes the puts, and yields the results of each batch. `signal` stops it between two batches.
  * @param {Put[]} puts @param {AbortSignal} signal
+ * @param {() => void} onWait is called while a batch waits for space
  * @returns {AsyncGenerator<PutResult[]>}
  */
-export function putEachIfUnchanged(puts, signal) {
+export function putEachIfUnchanged(puts, signal, onWait) {
   return inBatches(puts, signal, async (batch) => {
     const txns = batch.map(({ key, value, lease, seen }) => ({
       compare: [isUnchanged(key, seen)],
@@ -49,7 +54,7 @@ export function putEachIfUnchanged(puts, signal) {
     }));
     const isNested = txns.length > 1;
     const request = isNested ? { success: txns.map((txn) => ({ request_txn: txn })) } : txns[0];
-    const response = await write("kv/txn", request).catch((error) => {
+    const response = await writeOrWait(request, signal, onWait).catch((error) => {
       if (isNested || !isTooBig(error)) throw error;
     });
     if (!response) return [{ key: batch[0].key, outcome: "tooBig" }];
@@ -59,6 +64,23 @@ export function putEachIfUnchanged(puts, signal) {
       outcome: results[index].succeeded ? "written" : "changed",
     }));
   });
+}
+
+/**
+ * Sends a transaction, and retries it for a minute while it is refused for lack of space.
+ * @param {object} request @param {AbortSignal} signal @param {() => void} onWait
+ */
+async function writeOrWait(request, signal, onWait) {
+  for (const end = Date.now() + SPACE_WAIT_MILLISECONDS; ; signal.throwIfAborted()) {
+    try {
+      return await write("kv/txn", request);
+    } catch (error) {
+      const lacksSpace = error instanceof ApiError && LACKS_SPACE.test(error.message);
+      if (!lacksSpace || Date.now() > end) throw error;
+    }
+    onWait();
+    await new Promise((resolve) => setTimeout(resolve, SPACE_PAUSE_MILLISECONDS));
+  }
 }
 
 /**

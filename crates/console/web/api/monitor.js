@@ -103,6 +103,9 @@ const toOverview = ({ overview, coverage, space = {} }) => ({
   diskQuotaBytes: number(space.disk_quota_bytes),
   memoryBytes: number(space.memory_bytes),
   memoryQuotaBytes: number(space.memory_quota_bytes),
+  // The parts that no automatic compaction frees. The previous release reports only the whole.
+  lastingBytes: number(space.lasting_bytes ?? overview.store_bytes),
+  lastingMemoryBytes: number(space.lasting_memory_bytes ?? space.memory_bytes),
   coverage: coverage ? toCoverage(coverage) : undefined,
   residentBytes: number(overview.resident_bytes),
   memoryLimitBytes: number(overview.memory_limit_bytes),

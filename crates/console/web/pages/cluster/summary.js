@@ -62,15 +62,21 @@ function toleranceStat() {
 }
 
 function storeStat() {
-  const { storeBytes, memoryBytes } = current();
-  const diskQuotaBytes = smallestQuota("diskQuotaBytes");
-  const memoryQuotaBytes = smallestQuota("memoryQuotaBytes");
+  const { storeBytes, memoryBytes, lastingBytes, lastingMemoryBytes } = current();
+  const [disk, memory] = [smallestQuota("diskQuotaBytes"), smallestQuota("memoryQuotaBytes")];
   const quotas = [
-    { name: "Disk", share: storeBytes / diskQuotaBytes, bytes: diskQuotaBytes },
-    { name: "Memory", share: memoryBytes / memoryQuotaBytes, bytes: memoryQuotaBytes },
+    { name: "Disk", share: storeBytes / disk, lasting: lastingBytes / disk, bytes: disk },
+    {
+      name: "Memory",
+      share: memoryBytes / memory,
+      lasting: lastingMemoryBytes / memory,
+      bytes: memory,
+    },
   ].filter((it) => it.bytes);
   const share = Math.max(0, ...quotas.map((it) => it.share));
-  const tone = share >= 1 ? "bad" : toneOf("quota");
+  // History needs no operator, because the leader discards it.
+  const lasting = Math.max(0, ...quotas.map((it) => it.lasting));
+  const tone = lasting >= 1 ? "bad" : toneOf("quota") || toneOf("retention_does_not_fit");
   const lines = quotas.map((it) =>
     h(
       "div",
@@ -78,7 +84,11 @@ function storeStat() {
       `${it.name}: ${percent(it.share)} of ${size(it.bytes)}`,
     ),
   );
-  const detail = [lines, meter([tone || "accent", share])];
+  const detail = [
+    lines,
+    share - lasting >= 0.01 && h("div", "", `${percent(lasting)} without history`),
+    meter([tone || "accent", lasting], ["past", share - lasting]),
+  ];
   return stat("Store size", size(storeBytes), detail, tone);
 }
 

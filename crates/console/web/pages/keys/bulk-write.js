@@ -1,7 +1,7 @@
 // Writes the keys of an import or a restore, and reports how far it got.
 
 import { putEachIfUnchanged } from "../../api/batches.js";
-import { current, overviews } from "../../cluster/state.js";
+import { current, overviews, smallestQuota } from "../../cluster/state.js";
 import { h, update } from "../../lib/dom.js";
 import { integer, plural, size } from "../../lib/format.js";
 import { sum } from "../../lib/lists.js";
@@ -17,6 +17,8 @@ import { errorNotice, meter, notice } from "../../ui/widgets.js";
 
 /** The bytes of the store that a new key takes beside its name and value. */
 const KEY_OVERHEAD_BYTES = 36;
+/** The leader makes space by discarding history while the live keys take this much of a quota. */
+const LASTING_SHARE_MAX = 0.9;
 
 const CHANGED = "another client wrote or deleted them";
 const TOO_BIG = "they exceed the members' --max-request-bytes";
@@ -32,12 +34,13 @@ export async function writeAll(job, puts, progress, signal) {
   let sent = 0;
   const tally = () =>
     `${job.done} ${integer(sent - skipped.length)} of ${plural(puts.length, "key")}`;
+  const onWait = () => update(progress, h("small", "", `${tally()}; waiting for space…`));
   /** @param {Event} event */
   const askBeforeLeaving = (event) => event.preventDefault();
   addEventListener("beforeunload", askBeforeLeaving);
   let failure;
   try {
-    for await (const results of putEachIfUnchanged(puts, signal)) {
+    for await (const results of putEachIfUnchanged(puts, signal, onWait)) {
       sent += results.length;
       skipped.push(...results.filter(({ outcome }) => outcome !== "written"));
       update(progress, h("small", "", tally()), meter(["accent", sent / puts.length]));
@@ -69,11 +72,18 @@ export async function writeAll(job, puts, progress, signal) {
   return signal.aborted ? openDialog(report) : report;
 }
 
-/** Throws if the keys exceed the smallest known quota. @param {Job} job @param {Put[]} puts */
+/**
+ * Throws unless the keys fit into the smallest known quota, at once or without the history.
+ * @param {Job} job @param {Put[]} puts
+ */
 function checkSpace(job, puts) {
-  const { members, storeBytes } = current();
+  const { members, storeBytes, lastingBytes, lastingMemoryBytes } = current();
   const quota = Math.min(...members.map(({ id }) => overviews.get(id)?.quotaBytes || Infinity));
-  const free = Math.max(quota - storeBytes, 0);
+  const withoutHistory = Math.min(
+    LASTING_SHARE_MAX * (smallestQuota("diskQuotaBytes") || Infinity) - lastingBytes,
+    LASTING_SHARE_MAX * smallestQuota("memoryQuotaBytes") - lastingMemoryBytes,
+  );
+  const free = Math.max(quota - storeBytes, withoutHistory, 0);
   const needed = sum(puts, ({ key, value }) => key.length + value.length + KEY_OVERHEAD_BYTES);
   if (needed < free) return;
   const cause = `The keys need ${size(needed)}, but only ${size(free)} of the quota are free.`;

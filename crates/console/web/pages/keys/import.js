@@ -13,7 +13,7 @@ import { BULK_BYTES_MAX, preview } from "./bulk-preview.js";
 const JOB = {
   verb: "Import",
   done: "Imported",
-  spaceAdvice: "Compact the history, or raise --quota-backend-bytes.",
+  spaceAdvice: "Delete other keys, or raise --quota-backend-bytes.",
 };
 
 const TYPED_WARNING =
