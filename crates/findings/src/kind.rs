@@ -17,8 +17,10 @@ pub enum Kind<'a> {
     DeadEndpoint,
     /// An alarm is active.
     Alarm,
-    /// The store nearly fills a quota.
+    /// The live keys nearly fill a quota.
     Quota,
+    /// The history that the retention asks for does not fit.
+    RetentionDoesNotFit,
     /// A disk is nearly full.
     DiskLow,
     /// A member refuses a team because of its history or leases.
@@ -61,6 +63,7 @@ impl<'a> Kind<'a> {
             Kind::DeadEndpoint => "dead_endpoint",
             Kind::Alarm => "alarm",
             Kind::Quota => "quota",
+            Kind::RetentionDoesNotFit => "retention_does_not_fit",
             Kind::DiskLow => "disk_low",
             Kind::TeamRefused => "team_refused",
             Kind::BackupFailing => "backup_failing",

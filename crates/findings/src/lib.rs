@@ -5,6 +5,7 @@
 mod kind;
 mod password;
 mod rules;
+mod space;
 mod survey;
 
 pub use kind::Kind;

@@ -10,8 +10,6 @@ use proto::status::Problem;
 use crate::kind::Kind;
 use crate::survey::{Member, Survey, backup_of, is_ca_flag};
 
-/// The share of a quota from which the members' logs warn too.
-const QUOTA_WARNING_PERCENT: u64 = 80;
 /// The lags of the alerts `RaftKvBackupBehind` and `RaftKvFollowLagging`.
 const BACKUP_LAG_MILLISECONDS_MAX: u64 = 15 * 60_000;
 const FOLLOW_LAG_MILLISECONDS_MAX: u64 = 60_000;
@@ -35,13 +33,14 @@ impl Findings {
         findings.check_cluster(survey);
         for member in &survey.members {
             findings.check_health(survey, member);
-            findings.check_space(member);
+            findings.check_space(survey, member);
             findings.check_backup(survey, member);
             findings.check_following(member);
             findings.compare_limits_with_source(member);
             findings.check_certificates(survey, member);
             findings.check_password(member);
         }
+        findings.check_retention(survey);
         findings.check_standbys(survey);
         findings.compare_settings(survey);
         findings.note_level(survey);
@@ -108,41 +107,6 @@ impl Findings {
             let remedy = "Retry; if that fails too, check that the other members can connect to its peer URL";
             let cause = format!("it could not be checked: {}", member.part.error);
             self.add(Kind::Unchecked, at, &cause, remedy);
-        }
-    }
-
-    fn check_space(&mut self, member: &Member) {
-        let Some(overview) = &member.part.overview else { return };
-        let space = member.part.space.unwrap_or_default();
-        for (name, used, quota, enlarge) in [
-            (
-                "disk",
-                overview.store_bytes,
-                space.disk_quota_bytes,
-                "enlarge the volume or --quota-backend-bytes",
-            ),
-            (
-                "memory",
-                space.memory_bytes,
-                space.memory_quota_bytes,
-                "add memory and raise --memory-limit",
-            ),
-        ] {
-            let percent = used.saturating_mul(100).checked_div(quota).unwrap_or(0);
-            if percent >= QUOTA_WARNING_PERCENT {
-                let cause = format!("the store uses {percent} % of the {name} quota");
-                let remedy = format!("Delete keys (see `raft-kv du`) and compact, or {enlarge}");
-                self.add(Kind::Quota, Some(member), &cause, &remedy);
-            }
-        }
-        if space.is_crowded {
-            let cause = "a team is refused, because its history or leases nearly fill the store";
-            let remedy = "Compact, or revoke leases; the member's log names the prefix or user";
-            self.add(Kind::TeamRefused, Some(member), cause, remedy);
-        }
-        if space.is_disk_low {
-            let remedy = "Add space, but delete no file in the data directory";
-            self.add(Kind::DiskLow, Some(member), "its disk is nearly full", remedy);
         }
     }
 

@@ -18,6 +18,8 @@ pub const UNPROTECTED: &str = "raft-kv: this member serves no client, because --
 pub const TOO_MANY_REQUESTS: &str = "etcdserver: too many requests";
 /// A write meets a NOSPACE alarm.
 pub const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
+/// The beginning of the refusal of a put whose prefix has too much new history.
+pub const PREFIX_CROWDS: &str = "raft-kv: the history below the prefix";
 /// A read or a watch needs discarded history.
 pub const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 /// A request names an unknown lease.

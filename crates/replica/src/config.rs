@@ -1,6 +1,7 @@
 //! Configuration of a member.
 
 use crate::peer::supported_levels::Support;
+use crate::space::quota::Quota;
 use crate::state::cluster::members::{Member, Members};
 use bytes::Bytes;
 use std::time::Duration;
@@ -63,9 +64,10 @@ pub struct SpaceLimits {
     /// The [reserve](wal::Options::reserve_bytes) of the disk. All thresholds of free space are
     /// multiples of it.
     pub reserve_bytes: u64,
-    /// The size into which the history is fitted while a disk is low, if the quota is larger. A
-    /// smaller store keeps its history, because other files have filled the disk.
+    /// The part of the volume into which the history is fitted, if the quota is larger.
     pub volume_share_bytes: Option<u64>,
+    /// Whether an operator has chosen the quota. The volume then counts only while a disk is low.
+    pub is_quota_chosen: bool,
     /// The history that automatic compaction keeps; with `None`, as much as fits into the quota.
     pub retention: Option<HistoryRetention>,
     /// Whether the history stays even if it fills the store.
@@ -76,7 +78,7 @@ pub struct SpaceLimits {
 
 impl SpaceLimits {
     /// Returns both quotas; `u64::MAX` stands for none.
-    pub(crate) fn quotas(&self) -> Footprint {
+    pub fn quotas(&self) -> Footprint {
         let [size, memory] = [self.quota_bytes, self.memory_bytes].map(|it| it.unwrap_or(u64::MAX));
         Footprint { size, memory }
     }
@@ -84,14 +86,7 @@ impl SpaceLimits {
     /// Returns the size at which a store reaches either quota, if it keeps its ratio of `size` to
     /// `memory`.
     pub fn quota_for(&self, size: u64, memory: u64) -> u64 {
-        let of_memory = self.memory_bytes.unwrap_or(u64::MAX);
-        let scaled = if size == memory || self.memory_bytes.is_none() {
-            of_memory
-        } else {
-            let scaled = u128::from(of_memory) * u128::from(size) / u128::from(memory.max(1));
-            u64::try_from(scaled).unwrap_or(u64::MAX)
-        };
-        scaled.min(self.quota_bytes.unwrap_or(u64::MAX))
+        Quota::of(self.quotas(), Footprint { size, memory }).bytes()
     }
 }
 

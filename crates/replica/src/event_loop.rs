@@ -16,7 +16,8 @@
 //! To sweep is in no hurry, and all members sweep at the same time: where they share processors, sweeps
 //! that never pause make each step of a write's way wait for them. So a turn sweeps no longer than
 //! [`SWEEP_TURN_MAX`], and then nothing is swept for some time ([`SWEEP_REST`]). A sweep
-//! also waits for the changes that watchers have yet to read ([`Watched`]).
+//! also waits for the changes that watchers have yet to read ([`Watched`]). It does not rest while
+//! compacted history fills the store, because entries then wait for it.
 //!
 //! Leases that expire together get a share of the time, too ([`EXPIRY_SHARE`]), however many that are on this machine.
 
@@ -300,7 +301,8 @@ impl EventLoop {
         self.replica.allow_sweep(None);
         self.outbox.more = self.replica.can_apply();
         let retry = if is_waiting { SWEEP_RETRY } else { Duration::ZERO };
-        self.sweep_at = now + retry.max(SWEEP_REST * (now - began));
+        let rest = if self.replica.waits_for_sweep() { 0 } else { SWEEP_REST };
+        self.sweep_at = now + retry.max(rest * (now - began));
         now
     }
 

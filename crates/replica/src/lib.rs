@@ -126,10 +126,11 @@ pub use peer::log_summary::{ForeignLog, LogSummary, Mismatch};
 pub use peer::message::{PIECE_BYTES_MAX, PeerMessage, Unreadable};
 pub use peer::queue::{NextFrame, PeerQueue, QueueLimits};
 pub use peer::supported_levels::{Support, Supports};
-pub use read_state::{Exclusion, LeaderContact, ReadState};
+pub use read_state::{Exclusion, HistoryState, LeaderContact, ReadState};
 pub use replica::Replica;
 pub use reply::{AlarmKind, LeaseQuery, Reply, RequestId};
 pub use space::disk::DiskLevel;
+pub use space::quota::Capacity;
 pub use space::shortage::Shortage;
 pub use state::auth::{
     AUTH_ITEMS_MAX, Action, Actor, Auth, AuthRefusal, EtcdAuth, InvalidAuth, LeaseChecks,

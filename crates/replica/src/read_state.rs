@@ -47,8 +47,8 @@ pub struct ReadState {
     pub disk: DiskLevel,
     /// The space that this member lacks to become a voter.
     pub shortage: Option<Shortage>,
-    /// Whether this member has made the last compaction, because the history filled the store.
-    pub has_fitted_history: bool,
+    /// This member's knowledge of the history.
+    pub history: HistoryState,
     /// Whether clients may have changed keys, leases, users or settings since the founding or the
     /// restore. It is also true if this member has loaded a later checkpoint.
     pub may_have_writes: bool,
@@ -62,6 +62,20 @@ pub struct ReadState {
     pub last_handover: Option<(raft::Term, NodeId)>,
     /// The reason why this member must stop at once, before this state reaches any reader.
     pub exclusion: Option<Exclusion>,
+}
+
+/// A member's knowledge of the history.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HistoryState {
+    /// Whether a voter has a retention of 0, so that nothing is discarded automatically.
+    pub is_kept_whole: bool,
+    /// The changes after this revision are new: they are too young to be discarded for space, and
+    /// this member has not replayed them at its start.
+    pub new_after: i64,
+    /// The revision of this member's last compaction for the sake of the quota.
+    pub fitted: i64,
+    /// The revision of the last compaction by a client that this member has applied since its start.
+    pub compacted_by_client: i64,
 }
 
 impl ReadState {

@@ -229,7 +229,12 @@ impl Replica {
 
     /// Whether entries are committed that the store can apply now.
     pub(crate) fn can_apply(&self) -> bool {
-        !self.committed.is_empty() && !self.waits_for_values()
+        !self.committed.is_empty() && !self.waits_for_values() && !self.waits_for_sweep()
+    }
+
+    /// Returns whether no entry is applied until the sweep has freed memory.
+    pub(crate) fn waits_for_sweep(&self) -> bool {
+        self.space.waits_for_sweep(&self.context)
     }
 
     /// Returns the revision of the last compaction.
@@ -325,8 +330,7 @@ impl Replica {
 
     fn findings(&self) -> Findings {
         Findings {
-            quotas: self.space.limits.quotas(),
-            low_disk_bytes: self.space.low_disk_bytes(),
+            capacity: self.space.capacity(&self.context),
             disk: self.space.disk.level(),
             is_undersized: self.space.shortage(&self.context, &self.checkpoints).is_some(),
             has_checkpoint_failed: self.checkpoints.failure.is_some(),

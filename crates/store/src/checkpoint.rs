@@ -434,10 +434,14 @@ impl Restore {
             Box::new(|| versions.sort_by_key(|version| version.at())),
             Box::new(|| superseded.sort_unstable()),
         ]);
-        let mut superseded = superseded.into_iter().peekable();
+        let (mut superseded, mut live) = (superseded.into_iter().peekable(), sizes);
         versions.retain(|version| {
             while superseded.next_if(|prev| *prev < version.at()).is_some() {}
-            superseded.peek() != Some(&version.at())
+            let is_newest = superseded.peek() != Some(&version.at());
+            if !is_newest || !version.is_live() {
+                history.get(version.at()).inspect(|record| live.subtract(Sizes::of(record)));
+            }
+            is_newest
         });
         let tree = Tree::build(&history, &versions, run).ok_or(Malformed)?;
         let mut leases = self.leases;
@@ -452,6 +456,7 @@ impl Restore {
         let view = View {
             tree,
             history,
+            live,
             leases,
             quotas,
             revision,

@@ -5,6 +5,7 @@ mod tests;
 
 use crate::command::{LeaseGrant, LeaseId};
 use crate::export::Version;
+use crate::history::Sizes;
 use crate::import::{ImportError, NUMBER_MAX, is_valid};
 use crate::record::{Address, KeyPointer, NewRecord, Record};
 use crate::store::Store;
@@ -29,12 +30,14 @@ impl View {
         self.bump_revision
     }
 
-    /// Moves the lease and the quotas of a key from one of its versions to another.
+    /// Moves the lease, the size and the quotas of a key from one of its versions to another.
     fn replace_live(&mut self, key: &[u8], old: Option<Address>, new: Option<Address>) {
-        let View { history, leases, quotas, .. } = self;
+        let View { history, live: sizes, leases, quotas, .. } = self;
         let live = |at: Option<Address>| history.get(at?).filter(|it| !it.is_tombstone());
         let (old, new) = (live(old), live(new));
         old.inspect(|old| leases.detach(old));
+        old.inspect(|old| sizes.subtract(Sizes::of(old)));
+        new.inspect(|new| sizes.add(Sizes::of(new)));
         if let Some(new) = new.filter(|new| new.lease != 0) {
             // etcd never expires a key whose lease is missing.
             leases.add(LeaseId(new.lease), LeaseGrant::TTL_MAX);

@@ -61,7 +61,7 @@ pub(crate) struct History {
 }
 
 /// The number and the bytes of some records.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sizes {
     pub(crate) records: u64,
     /// Bytes of keys and values.
@@ -84,11 +84,15 @@ impl Sizes {
         Sizes::new(record.key.len(), record.value_len(), record.is_long)
     }
 
+    pub(crate) fn of_new(new: &NewRecord<'_>) -> Sizes {
+        Sizes::new(new.key.len(), new.value_len(), new.is_long())
+    }
+
     pub(crate) fn add(&mut self, other: Sizes) {
         self.combine(other, |sum, part| sum + part);
     }
 
-    fn subtract(&mut self, other: Sizes) {
+    pub(crate) fn subtract(&mut self, other: Sizes) {
         self.combine(other, |sum, part| sum - part);
     }
 
@@ -268,7 +272,7 @@ impl History {
         let at = self.end();
         let tail = Arc::make_mut(&mut self.tail);
         tail.push(at, new);
-        self.reachable.add(Sizes::new(new.key.len(), new.value_len(), new.is_long()));
+        self.reachable.add(Sizes::of_new(new));
         self.deletions += u64::from(new.version == 0);
         if tail.is_full() {
             let block = tail.seal(self.deletions, &self.cache);

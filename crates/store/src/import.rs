@@ -11,6 +11,7 @@ use values::Cache;
 
 use crate::command::{Command, Compact, LeaseGrant, LeaseId};
 use crate::export::Version;
+use crate::history::Sizes;
 use crate::record::{KeyPointer, NewRecord};
 use crate::store::Store;
 use crate::view::View;
@@ -79,11 +80,16 @@ impl Import {
         }
         self.last = (mod_revision, sub_revision);
         self.has_leased_versions |= lease != 0;
-        let View { tree, history, compacted, cost_limits, .. } = &mut self.view;
+        let View { tree, history, live, compacted, cost_limits, .. } = &mut self.view;
         let before = tree.put(history, key, KeyPointer::new(history.end(), version != 0));
         let before = before.and_then(|newest| history.get(newest.at()));
         let link = before.map(|before| history.link(&before, *compacted));
-        history.push(&NewRecord::of(new, link, cost_limits.long_value_bytes_min));
+        let record = NewRecord::of(new, link, cost_limits.long_value_bytes_min);
+        before.filter(|it| !it.is_tombstone()).inspect(|it| live.subtract(Sizes::of(it)));
+        if version != 0 {
+            live.add(Sizes::of_new(&record));
+        }
+        history.push(&record);
         Ok(())
     }
 

@@ -121,7 +121,7 @@ pub use values::{
     PeerValues, Peers, Purpose, ReadError, Scratch, Stub, Threads, Unreadable, Usage, Value,
     ValueFile, ValueRef,
 };
-pub use view::{ChangeKind, ChangeSize, Footprint, IsWanted, LEASE_OVERHEAD, Tally, View};
+pub use view::{ChangeSize, Footprint, IsWanted, LEASE_OVERHEAD, Tally, View};
 
 /// Configures a property test to run `cases` cases at full size, drawn from the seed of the test run.
 #[cfg(test)]

@@ -12,7 +12,7 @@ use crate::checkpoint::Frozen;
 use crate::command::{Command, Compact, LeaseGrant, LeaseId, Limits, Refusal, Revision};
 use crate::command_values::{CommandValues, ValueRequest};
 use crate::cost_limits::{CostLimits, CostMeter};
-use crate::history::History;
+use crate::history::{History, Sizes};
 use crate::invariants::Invariants;
 use crate::leases::{Lease, Leases};
 use crate::long_command::{LongCommand, LongOutcome};
@@ -91,6 +91,7 @@ impl Store {
         Store::restored(View {
             tree,
             history,
+            live: Sizes::default(),
             leases,
             quotas,
             revision,

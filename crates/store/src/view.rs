@@ -13,7 +13,7 @@ use values::{Cache, Hold, ReadError, Unreadable};
 use crate::command::{KeyValue, LeaseId, Limits, Op, Range, Refusal, Revision, Txn};
 use crate::command_values::CommandValues;
 use crate::cost_limits::CostLimits;
-use crate::history::History;
+use crate::history::{History, Sizes};
 use crate::leases::{Lease, Leases};
 use crate::outcome::{Change, OpOutcome, RangeResult, TxnOutcome};
 use crate::prefix_quotas::{Amount, Quota, Quotas};
@@ -23,7 +23,7 @@ use crate::span::Span;
 use crate::tree::{Direction, Tree};
 
 pub(crate) use compare::{holds_for, satisfies};
-pub use size::{ChangeKind, ChangeSize, Footprint, LEASE_OVERHEAD};
+pub use size::{ChangeSize, Footprint, LEASE_OVERHEAD};
 
 /// The store at one moment. It is cheap to take and to clone; later writes, compactions and sweeps do
 /// not change it. It keeps alive what it shows, so keep it no longer than it is read.
@@ -32,6 +32,8 @@ pub struct View {
     /// The index of all keys.
     pub(crate) tree: Tree,
     pub(crate) history: History,
+    /// The sizes of the current versions of all keys that exist.
+    pub(crate) live: Sizes,
     pub(crate) leases: Leases,
     pub(crate) quotas: Quotas,
     pub(crate) revision: i64,

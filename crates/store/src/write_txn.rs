@@ -7,7 +7,7 @@ use values::Value;
 
 use crate::command::{DeleteRange, KeyValue, LeaseId, Op, Put, Revision, Txn};
 use crate::command_values::CommandValues;
-use crate::history::History;
+use crate::history::{History, Sizes};
 use crate::outcome::{OpOutcome, TxnOutcome};
 use crate::record::{Address, KeyPointer, NewRecord, Record};
 use crate::span::Span;
@@ -63,7 +63,8 @@ impl<'a> WriteTxn<'a> {
         let sub_revision = self.changes;
         self.changes += 1;
         self.view.tally.puts += 1;
-        let View { tree, history, compacted, leases, quotas, cost_limits, .. } = &mut *self.view;
+        let View { tree, history, live, compacted, leases, quotas, cost_limits, .. } =
+            &mut *self.view;
         let at = history.end();
         let before = tree.put(history, &put.key, KeyPointer::new(at, true));
         let before = before.and_then(|newest| history.get(newest.at()));
@@ -76,6 +77,7 @@ impl<'a> WriteTxn<'a> {
         let lease = if put.ignore_lease { prev.map_or(0, |prev| prev.lease) } else { put.lease.0 };
         if let Some(prev) = &prev {
             leases.detach(prev);
+            live.subtract(Sizes::of(prev));
         }
         if lease != 0 {
             leases.attach(LeaseId(lease), at);
@@ -96,6 +98,7 @@ impl<'a> WriteTxn<'a> {
             lease,
             link: linked.map(|before| history.link(&before, *compacted)),
         };
+        live.add(Sizes::of_new(&new));
         quotas.note(new.key, prev.map(|prev| prev.value_len()), Some(new.value_len()));
         if let Some(at) = prev.filter(|prev| prev.is_long).map(|prev| prev.at) {
             history.supersede(at);
@@ -142,7 +145,7 @@ impl<'a> WriteTxn<'a> {
         &mut self,
         delete: impl FnOnce(&mut Tree, &mut History, MakeTombstone<'_>) -> u64,
     ) -> u64 {
-        let View { tree, history, compacted, leases, quotas, .. } = &mut *self.view;
+        let View { tree, history, live, compacted, leases, quotas, .. } = &mut *self.view;
         let (revision, compacted) = (self.revision, *compacted);
         let (mut key, mut sub_revision) = (Vec::new(), self.changes);
         let deleted = delete(tree, history, &mut |history, newest| {
@@ -153,6 +156,7 @@ impl<'a> WriteTxn<'a> {
                 is_long = before.is_long;
                 key.extend_from_slice(before.key);
                 leases.detach(&before);
+                live.subtract(Sizes::of(&before));
                 quotas.note(before.key, Some(before.value_len()), None);
                 history.link(&before, compacted)
             });

@@ -76,16 +76,20 @@ fn facts(survey: &Survey) -> Vec<(&'static str, Option<String>)> {
     let authentication = if overview.user.is_empty() { "off" } else { "on" };
     // The smallest quota of a voter applies to the cluster, and 0 stands for none.
     let voters = survey.members.iter().filter(|it| it.peer.is_voter);
-    let spaces: Vec<Space> = voters.filter_map(|it| it.part.space).collect();
+    let spaces: Vec<&Space> = voters.filter_map(|it| it.part.space.as_ref()).collect();
     let disk = spaces.iter().map(|it| it.disk_quota_bytes).min_by_key(|it| (*it == 0, *it));
     let memory = spaces.iter().min_by_key(|it| it.memory_quota_bytes);
+    let lasting = memory.map_or(0, |it| it.lasting_bytes);
     vec![
         ("Cluster", Some(format!("{:x}, as {own} sees it", header.cluster_id))),
         ("Tolerates", Some(tolerates)),
         ("Feature level", (survey.feature_level > 0).then(|| survey.feature_level.to_string())),
         ("Keys", Some(format!("{} at revision {}", overview.keys, header.revision))),
-        ("Disk quota", disk.map(|quota| usage(overview.store_bytes, quota))),
-        ("Memory quota", memory.map(|it| usage(it.memory_bytes, it.memory_quota_bytes))),
+        ("Disk quota", disk.map(|quota| usage(overview.store_bytes, lasting, quota))),
+        (
+            "Memory quota",
+            memory.map(|it| usage(it.memory_bytes, it.lasting_memory_bytes, it.memory_quota_bytes)),
+        ),
         ("Compaction", compaction(survey)),
         ("Backup", backup(survey)),
         ("Following", following(survey)),
@@ -94,11 +98,17 @@ fn facts(survey: &Survey) -> Vec<(&'static str, Option<String>)> {
     ]
 }
 
-fn usage(used: u64, quota: u64) -> String {
-    match used.saturating_mul(100).checked_div(quota) {
-        Some(percent) => format!("{} of {} ({percent} %)", size(used), size(quota)),
-        None => format!("off; the store has {}", size(used)),
-    }
+/// Formats the use of a quota, and the `lasting` part if that is notably less.
+fn usage(used: u64, lasting: u64, quota: u64) -> String {
+    let percent = |bytes: u64| bytes.saturating_mul(100).checked_div(quota);
+    let Some((all, live)) = percent(used).zip(percent(lasting)) else {
+        return format!("off; the store has {}", size(used));
+    };
+    let live = match lasting > 0 && live < all {
+        true => format!("; {live} % without the history"),
+        false => String::new(),
+    };
+    format!("{} of {} ({all} %{live})", size(used), size(quota))
 }
 
 /// Formats bytes in binary units, as the console and the members' logs do.
@@ -126,8 +136,8 @@ fn compaction(survey: &Survey) -> Option<String> {
         0 => "; never compacted".to_owned(),
         revision => format!("; compacted at revision {revision}"),
     };
-    if let Some(space) = parts(survey).filter_map(|it| it.space).find(|it| it.fitting_revisions > 0)
-    {
+    let space = survey.of_leader().and_then(|it| it.space.as_ref());
+    if let Some(space) = space.filter(|it| it.fitting_revisions > 0) {
         let period = go_values::format_duration(Duration::from_secs(space.fitting_seconds));
         text += &format!("; only {period} fit, or {} revisions", space.fitting_revisions);
     }
@@ -243,9 +253,9 @@ fn member_json(survey: &Survey, member: &Member) -> Object {
         .nonempty("supportedFeatureLevel", u64::from(part.supported_level))
         .optional("cause", problem_of(peer.id, &survey.health))
         .optional("storeBytes", part.overview.as_ref().map(|it| it.store_bytes))
-        .optional("diskQuotaBytes", part.space.map(|it| it.disk_quota_bytes))
-        .optional("memoryBytes", part.space.map(|it| it.memory_bytes))
-        .optional("memoryQuotaBytes", part.space.map(|it| it.memory_quota_bytes))
+        .optional("diskQuotaBytes", part.space.as_ref().map(|it| it.disk_quota_bytes))
+        .optional("memoryBytes", part.space.as_ref().map(|it| it.memory_bytes))
+        .optional("memoryQuotaBytes", part.space.as_ref().map(|it| it.memory_quota_bytes))
         .optional("diskFreeBytes", part.overview.as_ref().map(|it| it.disk_free_bytes))
         .optional("certificateExpirySecond", first_to_expire(part).map(|it| it.expiry_second))
         .optional("backup", backup)

@@ -64,6 +64,17 @@ pub struct StoreLimits {
     /// The length from which a value need not be in memory.
     #[prost(uint64, tag = "4")]
     pub separate_min: u64,
+    /// The parts of the size and of the memory that are not history. Both are 0 if
+    /// automatic compaction cannot make space for puts: with a retention of 0, or
+    /// during a NOSPACE that no quota has raised.
+    #[prost(uint64, tag = "5")]
+    pub live_size: u64,
+    #[prost(uint64, tag = "6")]
+    pub live_memory: u64,
+    /// The size into which the history is fitted. It is below `size_max` on a small
+    /// volume.
+    #[prost(uint64, tag = "7")]
+    pub fitted_size_max: u64,
 }
 /// The limits of a user per second and member, where 0 stands for none.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -128,7 +128,7 @@ pub struct MemberPart {
     >,
 }
 /// The two limits that the overview's `quota_bytes` combines.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Space {
     /// The limit of the overview's `store_bytes`; 0 if there is none.
     #[prost(uint64, tag = "1")]
@@ -144,13 +144,39 @@ pub struct Space {
     /// The member refuses a team whose history or leases nearly fill the store.
     #[prost(bool, tag = "5")]
     pub is_crowded: bool,
-    /// If this member has made the last compaction, and did so because the history
-    /// filled the store: the history that is left, in revisions and in seconds.
-    /// Otherwise 0.
+    /// If the quota limits the history: the history that is left, in revisions and
+    /// in seconds. Otherwise 0.
     #[prost(int64, tag = "6")]
     pub fitting_revisions: i64,
     #[prost(uint64, tag = "7")]
     pub fitting_seconds: u64,
+    /// The parts of `store_bytes` and of `memory_bytes` that no automatic compaction
+    /// frees: the live keys and the leases, or everything with a retention of 0.
+    #[prost(uint64, tag = "8")]
+    pub lasting_bytes: u64,
+    #[prost(uint64, tag = "9")]
+    pub lasting_memory_bytes: u64,
+    /// Present while the history that is left is shorter than the retention.
+    #[prost(message, optional, tag = "10")]
+    pub shortfall: ::core::option::Option<Shortfall>,
+}
+/// A retention that does not fit.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Shortfall {
+    /// The value of --auto-compaction-retention.
+    #[prost(string, tag = "1")]
+    pub retention: ::prost::alloc::string::String,
+    /// The limit that the store has reached: disk, memory or volume.
+    #[prost(string, tag = "2")]
+    pub limit: ::prost::alloc::string::String,
+    /// About the size of that limit with which the retention would fit.
+    #[prost(uint64, tag = "3")]
+    pub needed_bytes: u64,
+    /// The prefix with the most history, and its share. For administrators.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub prefix: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "5")]
+    pub prefix_percent: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Setting {

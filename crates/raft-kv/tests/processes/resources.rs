@@ -4,5 +4,6 @@ mod heavy_use;
 mod history;
 mod limits;
 mod quotas;
+mod replay;
 mod sharing;
 mod space;

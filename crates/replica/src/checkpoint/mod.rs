@@ -24,6 +24,7 @@
 
 pub(crate) mod chunk;
 pub(crate) mod coordinator;
+pub(crate) mod corruption;
 pub(crate) mod digests;
 pub(crate) mod files;
 mod log_growth;

@@ -19,12 +19,12 @@ use crate::peer::message::PeerMessage;
 use crate::read_state::LeaderContact;
 use crate::reply::AlarmKind;
 use crate::space::disk::DiskLevel;
+use crate::space::quota::Capacity;
 use crate::state::cluster::alarms::{Alarm, AlarmCause};
 use raft::{Index, NodeId, Persist, Term, Ticket};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use store::Footprint;
 
 /// Everything about health that a member tracks. Times are ticks.
 #[derive(Debug)]
@@ -49,8 +49,8 @@ pub(crate) struct Health {
     committing: (Index, u64),
     /// The last health report of each peer, and the time of its arrival.
     peers: BTreeMap<NodeId, (u64, HealthReport)>,
-    /// The quotas of each peer. They stay while it is down, because the store must fit when it returns.
-    quotas: BTreeMap<NodeId, Footprint>,
+    /// The capacity of each peer. It stays while the peer is down, because it counts when that returns.
+    capacities: BTreeMap<NodeId, Capacity>,
     send_at: u64,
     /// The state that is published.
     pub(crate) seen: Arc<Observations>,
@@ -60,10 +60,8 @@ pub(crate) struct Health {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Findings {
     pub(crate) disk: DiskLevel,
-    /// This member's quotas, which its health report includes.
-    pub(crate) quotas: Footprint,
-    /// See [`HealthReport::low_disk_bytes`].
-    pub(crate) low_disk_bytes: Option<u64>,
+    /// This member's capacity, which its health report includes.
+    pub(crate) capacity: Capacity,
     /// Whether this member lacks the space to become a voter.
     pub(crate) is_undersized: bool,
     pub(crate) has_checkpoint_failed: bool,
@@ -96,7 +94,7 @@ impl Health {
             writing: None,
             committing: (Index(0), 0),
             peers: BTreeMap::new(),
-            quotas: BTreeMap::new(),
+            capacities: BTreeMap::new(),
             send_at: 0,
             seen: Arc::new(Observations { own, ..Observations::default() }),
         }
@@ -133,16 +131,13 @@ impl Health {
         self.agreement.history(own)
     }
 
-    /// Returns the quotas that the other voters have reported.
-    pub(crate) fn quotas_of_voters(&self, context: &Context) -> Vec<Footprint> {
-        let voters = context.node.membership().voters().filter_map(|id| self.quotas.get(&id));
-        voters.filter(|it| it.size > 0 && it.memory > 0).copied().collect()
-    }
-
-    /// Iterates over the sizes that fit on the low disks of the other voters.
-    pub(crate) fn low_disk_bytes_of_voters(&self, context: &Context) -> impl Iterator<Item = u64> {
+    /// Iterates over the capacities that the other voters have reported.
+    pub(crate) fn capacities_of_voters(
+        &self,
+        context: &Context,
+    ) -> impl Iterator<Item = (NodeId, Capacity)> {
         let voters = context.node.membership().voters();
-        voters.filter_map(|id| self.peers.get(&id)?.1.low_disk_bytes)
+        voters.filter_map(|id| Some((id, *self.capacities.get(&id)?)))
     }
 
     /// Discards a peer's health report, because its process may have ended.
@@ -212,7 +207,10 @@ impl Health {
     ) {
         let seconds = [std::mem::take(&mut report.second), context.next_second];
         self.agreement.note(from, report.declared, seconds, context.now);
-        self.quotas.insert(from, report.quotas);
+        // A report from before the peer's first tick has no capacity.
+        if report.capacity.quotas.size > 0 && report.capacity.quotas.memory > 0 {
+            self.capacities.insert(from, report.capacity);
+        }
         self.peers.insert(from, (context.now, report));
     }
 
@@ -262,7 +260,7 @@ impl Health {
         }
         self.peers.retain(|_, (at, _)| now - *at <= times.timeout);
         self.agreement.retain(|id| !context.known_members().removed.contains(&id));
-        self.quotas.retain(|id, _| !context.known_members().removed.contains(id));
+        self.capacities.retain(|id, _| !context.known_members().removed.contains(id));
         self.observe(context, findings, outbox);
         outbox.probes_disk |= self.begins_probe(now, status.leader);
         let peers = self.peers.iter().filter(|_| leads);
@@ -390,8 +388,7 @@ impl Health {
             priority,
             following,
             heard,
-            quotas: findings.quotas,
-            low_disk_bytes: findings.low_disk_bytes,
+            capacity: findings.capacity,
             declared,
             second: 0,
         };

@@ -3,6 +3,7 @@
 use super::agreement::Retention;
 use super::impairment::Impairments;
 use super::member::Ailment;
+use crate::space::quota::Capacity;
 use raft::{Index, NodeId};
 use std::collections::BTreeMap;
 use store::Footprint;
@@ -25,10 +26,8 @@ pub struct HealthReport {
     pub following: FollowingHealth,
     /// The peers whose health reports the member receives, with the last `reached` of each.
     pub heard: BTreeMap<NodeId, Index>,
-    /// The member's quotas; 0 if its release does not report them.
-    pub quotas: Footprint,
-    /// While the member's disk is low, the size into which the history must fit.
-    pub low_disk_bytes: Option<u64>,
+    /// The limits that the member sets for the store.
+    pub capacity: Capacity,
     /// The facts that the member's driver has supplied.
     pub declared: Declared,
     /// In a message, the second of Unix time that begins next at the member. Otherwise 0.
@@ -77,7 +76,7 @@ impl HealthReport {
 
     /// Returns an upper bound of the encoded length.
     pub(crate) fn bytes(&self) -> usize {
-        20 * self.heard.len() + 172
+        20 * self.heard.len() + 175
     }
 
     pub(crate) fn encode(self) -> pb::Vitals {
@@ -102,9 +101,10 @@ impl HealthReport {
             is_reservation_granted: reservation.is_some_and(|it| it.is_granted),
             is_split,
             has_root_password,
-            quota_bytes: self.quotas.size,
-            memory_quota_bytes: self.quotas.memory,
-            low_disk_bytes: self.low_disk_bytes.unwrap_or(0),
+            quota_bytes: self.capacity.quotas.size,
+            memory_quota_bytes: self.capacity.quotas.memory,
+            volume_share_bytes: self.capacity.volume_share_bytes.unwrap_or(0),
+            keeps_all_history: self.capacity.keeps_all_history,
         }
     }
 
@@ -125,8 +125,11 @@ impl HealthReport {
             priority: report.priority,
             following: FollowingHealth { refuses_clients, lacks_source },
             heard: heard.map(|(id, index)| (NodeId(id), Index(index))).collect(),
-            quotas: Footprint { size: report.quota_bytes, memory: report.memory_quota_bytes },
-            low_disk_bytes: Some(report.low_disk_bytes).filter(|it| *it > 0),
+            capacity: Capacity {
+                quotas: Footprint { size: report.quota_bytes, memory: report.memory_quota_bytes },
+                volume_share_bytes: Some(report.volume_share_bytes).filter(|it| *it > 0),
+                keeps_all_history: report.keeps_all_history,
+            },
             declared: Declared { retention, compaction, reservation, is_split, has_root_password },
             second: report.second,
         }

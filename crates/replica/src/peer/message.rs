@@ -407,8 +407,11 @@ mod tests {
                 reached: Index(7),
                 priority: 100,
                 heard: [(to, Index(6))].into(),
-                quotas: store::Footprint { size: u64::MAX, memory: u64::MAX - 1 },
-                low_disk_bytes: Some(12),
+                capacity: crate::Capacity {
+                    quotas: store::Footprint { size: u64::MAX, memory: u64::MAX - 1 },
+                    volume_share_bytes: Some(12),
+                    keeps_all_history: true,
+                },
                 declared: crate::Declared {
                     retention: crate::Retention { seconds: 8, bases_min: 9 },
                     compaction: 10,

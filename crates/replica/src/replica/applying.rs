@@ -26,6 +26,7 @@ impl Replica {
             && room.keys > 0
             && self.unsupported.is_none()
             && !self.waits_for_values()
+            && !self.waits_for_sweep()
             && let Some(entry) = self.committed.pop()
         {
             room.entries -= 1;
@@ -80,6 +81,7 @@ impl Replica {
             self.leases.begin_all(&self.context);
         }
         if let Some(compaction) = compaction {
+            self.space.compactor.published.compacted_by_client = compaction.revision;
             outbox.compactions.push(*compaction);
         }
         self.fetches.note_applied(entry.bytes());

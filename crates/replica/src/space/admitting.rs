@@ -59,12 +59,14 @@ impl Space {
         let is_short = self.disk.level() == DiskLevel::Short;
         // The log refuses those writes.
         let free = if context.alarms().restrict(AlarmKind::NoSpace) { u64::MAX } else { free };
+        let has_judged = self.may_raise(context);
         let Context { proposals, state, .. } = context;
         let share = free / state.member_list().all.len().max(1) as u64;
         proposals.take_waiting(leader, term, |write, (writes, bytes)| {
             let kept = kept_bytes_max(write, state.store().as_view());
             let all = (bytes + write.bytes()) as u64 + kept + (writes as u64 + 1) * PUT_QUOTA_BYTES;
-            (!is_short && (writes == 0 || all < share) || !adds_data(write))
+            let may_go_alone = writes == 0 && (has_judged || all < free);
+            (!is_short && (may_go_alone || all < share) || !adds_data(write))
                 .then_some(kept as usize)
         })
     }
@@ -101,11 +103,15 @@ impl Space {
         if bytes == 0 || quota.allows(store_bytes, bytes) {
             return Ok(None);
         }
+        // The write waits for the sweep, or until this member has caught up.
+        if !self.may_raise(context) && !alarms.restrict(AlarmKind::NoSpace) {
+            return Ok(None);
+        }
         let is_raised = alarms.get(owner, AlarmKind::NoSpace).is_some();
         if is_raised || is_corrupt || context.state.feature_level() < FeatureLevel::ALARMS {
             return Err(refusal);
         }
-        if !context.node.membership().is_voter(owner) {
+        if !context.node.membership().is_voter(owner) || !self.may_raise(context) {
             return Err(refusal);
         }
         // A denied write adds nothing, so it must not stop the writes of other users. The log
@@ -118,8 +124,13 @@ impl Space {
         if exceeds_limits(proposal, context.state.store().as_view()) {
             return Err(refusal);
         }
+        // An alarm that would end at once would only stop other writes for a moment.
+        let alarm = quota.alarm(owner, store_bytes);
+        if owner == context.id && self.clears(context, alarm) {
+            return Err(refusal);
+        }
         // In place of the write, so that its client finds the alarm active.
-        Ok(Some(proposal_of(context, &quota.alarm(owner, store_bytes).raising())))
+        Ok(Some(proposal_of(context, &alarm.raising())))
     }
 
     /// Returns the quota for the writes of this member's clients, and the member that it belongs

@@ -1,38 +1,32 @@
 //! Applies the decisions about space: proposes alarms and compactions.
 //!
 //! Each voter raises and clears its own NOSPACE alarm. A learner raises none, because the cluster
-//! does not depend on it. The leader raises CORRUPT, because a member with wrong data exits.
+//! does not depend on it.
 
 use crate::checkpoint::coordinator::Checkpoints;
-use crate::checkpoint::digests::Agreement;
+use crate::checkpoint::corruption::Corruption;
 use crate::config::SpaceLimits;
 use crate::context::Context;
 use crate::health::coordinator::Health;
 use crate::outbox::Outbox;
 use crate::reply::{AlarmKind, Reply};
-use crate::space::auto_compaction::AutoCompaction;
+use crate::space::compaction::{Compactor, Situation};
 use crate::space::disk::{DiskLevel, DiskPressure};
-use crate::space::fitting::Fitting;
 use crate::space::growth::is_refused_at;
-use crate::space::quota::Quota;
+use crate::space::quota::{Capacity, Quota, clears};
 use crate::space::shortage::Shortage;
 use crate::state::cluster::alarms::{Alarm, AlarmCause};
-use crate::state::cluster::following::Stage;
 use crate::state::entry::Proposal;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::kind::RequestKind;
-use proto::etcdserverpb::CompactionRequest;
 use raft::{Index, NodeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use store::Footprint;
-use wire::log::follow_change::Step;
-use wire::log::{AlarmChange, CopiedSettings, FollowChange, SettingsUpdate};
+use wire::log::AlarmChange;
 use wire::peer::ReadinessRequest;
 
-/// Election timeouts between two comparisons of the members' data while CORRUPT is active, and
-/// between two attempts to transfer leadership.
-const RECHECK_ELECTIONS: u64 = 5;
+/// Election timeouts between two attempts to transfer leadership.
+const TRANSFER_ELECTIONS: u64 = 5;
 
 /// Everything about space that is not replicated.
 #[derive(Debug)]
@@ -46,19 +40,16 @@ pub(crate) struct Space {
     alarmed_bytes: u64,
     /// The tick at which this member, which leads on an exhausted disk, transfers leadership.
     transfer_at: Option<u64>,
-    compaction: AutoCompaction,
-    /// The schedule by the longest retention of any member.
-    agreed_compaction: AutoCompaction,
-    fitting: Fitting,
-    /// The revision of this member's last compaction for the sake of the quota.
-    fitted: Option<i64>,
+    pub(crate) compactor: Compactor,
+    /// The last entry that the leader had reported as applied at the last tick.
+    leader_reached: Index,
+    /// The same at the tick since which the store has been full.
+    full_until: Option<Index>,
     tick: Duration,
     /// For each member with a NOSPACE alarm that does not keep up with this leader: the tick at
     /// which its alarm is cleared.
     lagging: BTreeMap<NodeId, u64>,
-    /// The newest checkpoint by which each member's CORRUPT alarm was decided. An operator's
-    /// disarming therefore lasts until the next comparison.
-    judged: BTreeMap<NodeId, Index>,
+    corruption: Corruption,
 }
 
 impl Space {
@@ -69,13 +60,12 @@ impl Space {
             demand: None,
             alarmed_bytes: 0,
             transfer_at: None,
-            compaction: AutoCompaction::new(limits.retention),
-            agreed_compaction: AutoCompaction::new(limits.retention),
-            fitting: Fitting::new(limits.retention.is_some()),
-            fitted: None,
+            compactor: Compactor::default(),
+            leader_reached: Index(0),
+            full_until: None,
             tick,
             lagging: BTreeMap::new(),
-            judged: BTreeMap::new(),
+            corruption: Corruption::default(),
         }
     }
 
@@ -91,14 +81,47 @@ impl Space {
         Quota::new(self.limits.quota_for(store.size(), store.memory()))
     }
 
-    /// Returns the size into which the history must fit, while this member's disk is low.
-    pub(crate) fn low_disk_bytes(&self) -> Option<u64> {
-        self.limits.volume_share_bytes.filter(|_| self.disk.level() >= DiskLevel::Low)
+    /// Returns the limits that this member sets for the cluster.
+    pub(crate) fn capacity(&self, context: &Context) -> Capacity {
+        let SpaceLimits { volume_share_bytes, is_quota_chosen, keeps_all_history, .. } =
+            self.limits;
+        let counts = !is_quota_chosen || self.strictest_disk(context) >= DiskLevel::Low;
+        let volume_share_bytes = volume_share_bytes.filter(|_| counts);
+        Capacity { quotas: self.limits.quotas(), volume_share_bytes, keeps_all_history }
     }
 
-    /// Returns whether this member has made the last compaction, because the history filled the store.
-    pub(crate) fn has_fitted_history(&self, context: &Context) -> bool {
-        self.fitted == Some(context.state.compacted())
+    /// Returns whether the next entry must wait for the sweep. A replay is faster than the clients
+    /// were, so it would otherwise pile up compacted history beyond the memory limit. An alarm keeps
+    /// the store from growing too, and lets deletes and reads continue.
+    pub(crate) fn waits_for_sweep(&self, context: &Context) -> bool {
+        context.state.is_sweeping()
+            && !context.state.is_applying()
+            && !context.alarms().restrict(AlarmKind::NoSpace)
+            && self.is_full(context)
+    }
+
+    fn is_full(&self, context: &Context) -> bool {
+        !self.quota(context).allows(self.charged_bytes(context), 0)
+    }
+
+    /// Returns whether the store's size may justify an alarm: it includes no compacted history, and
+    /// this member has applied the log up to the leader's entry `index`.
+    fn is_size_current(context: &Context, index: Index) -> bool {
+        context.has_quorum()
+            && context.state.applied().index >= index
+            && !context.state.is_sweeping()
+    }
+
+    /// Returns whether a write that exceeds the quota may raise the alarm. Otherwise it waits.
+    pub(super) fn may_raise(&self, context: &Context) -> bool {
+        Space::is_size_current(context, self.leader_reached)
+    }
+
+    /// Returns whether an alarm of this member's quota would end now.
+    pub(super) fn clears(&self, context: &Context, alarm: Alarm) -> bool {
+        let view = context.state.store().as_view();
+        let used = view.charged(self.limits.tombstone_bytes_max);
+        clears(alarm, self.limits.quotas(), used, used - view.history_size())
     }
 
     /// Returns the leader's report, unless this member is a voter.
@@ -199,8 +222,11 @@ impl Space {
         }
         self.leave_exhausted_disk(context);
         self.note_alarmed_bytes(context);
-        let is_exhausted = level == DiskLevel::Exhausted;
-        let compaction = self.due_compaction(context, health).filter(|_| !is_exhausted);
+        self.leader_reached = context.status().leader.map_or(Index(0), |id| health.reached_by(id));
+        let full_until = self.full_until.unwrap_or(self.leader_reached).min(self.leader_reached);
+        self.full_until = (context.has_quorum() && self.is_full(context)).then_some(full_until);
+        let compaction = self.compactor.due(context, health, &self.situation(context, health));
+        let compaction = compaction.filter(|_| level < DiskLevel::Exhausted);
         // During a replay the store's size and the alarms are those of the past.
         let is_current = context.has_quorum() && !checkpoints.receiving.is_needed(context);
         if context.has_own_proposal || !is_current {
@@ -244,7 +270,7 @@ impl Space {
         let successor = context.node.membership().voters().find(has_space);
         let due = *self.transfer_at.get_or_insert(context.after_elections(1));
         if let Some(to) = successor.filter(|_| due <= context.now) {
-            self.transfer_at = Some(context.after_elections(RECHECK_ELECTIONS));
+            self.transfer_at = Some(context.after_elections(TRANSFER_ELECTIONS));
             let _ = context.node.transfer(Some(to));
         }
     }
@@ -256,85 +282,15 @@ impl Space {
         self.disk.level().max(if is_any_full { DiskLevel::Full } else { DiskLevel::Ample })
     }
 
-    fn due_compaction(&mut self, context: &Context, health: &Health) -> Option<Proposal> {
-        let (state, following) = (&context.state, &context.state.cluster().following);
-        let now = Duration::from_micros(self.tick.as_micros() as u64 * context.now);
-        let retained = Some(self.retained_from(now, context, health));
-        let retained = retained.filter(|_| following.is_primary());
-        let fitting = self.fitting_from(now, context, health).filter(|it| Some(*it) > retained);
-        // Revision 1 has no history before it.
-        let revision = fitting.or(retained).filter(|it| *it > state.compacted().max(1))?;
-        if !context.is_established_leader() || context.alarms().restrict(AlarmKind::Corrupt) {
-            return None;
+    fn situation(&self, context: &Context, health: &Health) -> Situation {
+        let own = (context.id, self.capacity(context));
+        Situation {
+            now: Duration::from_micros(self.tick.as_micros() as u64 * context.now),
+            limits: self.limits,
+            voters: health.capacities_of_voters(context).chain([own]).collect(),
+            is_disk_low: self.disk.level() >= DiskLevel::Low,
+            is_current: self.may_raise(context),
         }
-        // The target may move on before the proposal in flight is applied.
-        if !context.has_own_proposal {
-            self.fitted = fitting;
-        }
-        let level = state.feature_level();
-        Some(if following.is_primary() {
-            let request = CompactionRequest { revision, physical: false };
-            Proposal::of_member(level, RequestKind::Compact, &request)
-        } else {
-            let settings = Some(CopiedSettings { compacted: revision, ..Default::default() });
-            let step = Some(Step::Update(SettingsUpdate { session: following.session, settings }));
-            Proposal::of_member(level, RequestKind::Follow, &FollowChange { step })
-        })
-    }
-
-    /// Returns the revision at which this leader must compact so that the history fits, if any. A
-    /// standby does that too, because its quota may be smaller than its source's.
-    fn fitting_from(&mut self, now: Duration, context: &Context, health: &Health) -> Option<i64> {
-        let (state, following) = (&context.state, &context.state.cluster().following);
-        let is_alarmed = context.alarms().iter().any(|it| it.cause == AlarmCause::Quota);
-        self.fitting.note(now, state.revision().0, is_alarmed);
-        let is_copying = following.stage() == Some(Stage::Following)
-            && following.difference().is_none()
-            && !following.is_stopped;
-        let decides = context.is_established_leader() && (following.is_primary() || is_copying);
-        if !decides || self.limits.keeps_all_history {
-            self.fitting.pause();
-            return None;
-        }
-        // The size still includes the last compaction's history, or the store is no state of its source.
-        if state.is_sweeping() || following.partial().is_some() {
-            return None;
-        }
-        let (view, size) = (state.store().as_view(), self.charged_bytes(context));
-        let memory = u128::from(view.memory()) * u128::from(size) / u128::from(view.size());
-        let used = Footprint { size, memory: memory as u64 };
-        let quotas = health.quotas_of_voters(context).into_iter().chain([self.limits.quotas()]);
-        // This member's volume also stands for that of a full member which reports no size.
-        let is_low = self.strictest_disk(context) >= DiskLevel::Low;
-        let own = self.limits.volume_share_bytes.filter(|_| is_low);
-        let low_disk_bytes = health.low_disk_bytes_of_voters(context).chain(own);
-        let pressure = self.fitting.pressure(now, view, used, quotas, low_disk_bytes.min());
-        self.fitting.target(now, view, pressure)
-    }
-
-    /// Returns the oldest revision that the retention keeps; 0 if it keeps all.
-    fn retained_from(&mut self, now: Duration, context: &Context, health: &Health) -> i64 {
-        let (state, quota, bytes) =
-            (&context.state, self.quota(context), self.charged_bytes(context));
-        let has_grown = self.compaction.has_grown(bytes, quota.bytes().saturating_sub(bytes));
-        let is_full =
-            self.disk.level() > DiskLevel::Ample || context.alarms().restrict(AlarmKind::NoSpace);
-        let is_short = has_grown && quota.is_half_used(bytes) || is_full;
-        let agreed = self.compaction.retention().and_then(|own| health.agreed_history(own));
-        if agreed != self.agreed_compaction.retention() {
-            self.agreed_compaction = AutoCompaction::new(agreed);
-        }
-        // Another member's flags keep more history only while there is space for it. That includes
-        // the unknown flags of a voter that has not been heard.
-        let has_space = !is_full && !quota.is_half_used(bytes);
-        if context.has_quorum() && (health.knows_settings(context) || !has_space) {
-            for schedule in [&mut self.compaction, &mut self.agreed_compaction] {
-                schedule.resume(now, &state.cluster().times);
-            }
-        }
-        let revision = self.compaction.target(now, state.revision().0, is_short);
-        let agreed_revision = self.agreed_compaction.target(now, state.revision().0, false);
-        if agreed != self.compaction.retention() && has_space { agreed_revision } else { revision }
     }
 
     fn next_alarm_change(
@@ -348,7 +304,7 @@ impl Space {
         }
         self.own_space_change(context)
             .or_else(|| self.abandoned_alarm(context))
-            .or_else(|| self.corruption_change(context, checkpoints))
+            .or_else(|| self.corruption.next_change(context, checkpoints))
     }
 
     fn own_space_change(&self, context: &Context) -> Option<AlarmChange> {
@@ -362,10 +318,13 @@ impl Space {
             _ if is_disk_full => Some(Alarm::new(id, AlarmCause::Disk).raising()),
             Some(alarm) => {
                 let has_disk_space = alarm.cause != AlarmCause::Disk || disk.has_recovered();
-                (has_disk_space && quota.clears(alarm, store_bytes)).then(|| alarm.clearing())
+                (has_disk_space && self.clears(context, alarm)).then(|| alarm.clearing())
             }
             None if store_bytes <= self.alarmed_bytes => None,
-            None => (!quota.allows(store_bytes, 0)).then(|| quota.alarm(id, store_bytes).raising()),
+            None => self
+                .full_until
+                .filter(|index| Space::is_size_current(context, *index))
+                .map(|_| quota.alarm(id, store_bytes).raising()),
         }
     }
 
@@ -385,41 +344,6 @@ impl Space {
             .into_iter()
             .find(|alarm| deadline(alarm.member) <= context.now)
             .map(Alarm::clearing)
-    }
-
-    /// Makes the CORRUPT alarms follow the newest digests.
-    fn corruption_change(
-        &mut self,
-        context: &Context,
-        checkpoints: &mut Checkpoints,
-    ) -> Option<AlarmChange> {
-        let alarms = context.alarms();
-        let needs_recheck = |alarm: Alarm| {
-            matches!(alarm.cause, AlarmCause::Disagreement | AlarmCause::Outvoted)
-                && context.node.keeps_up(alarm.member)
-        };
-        if alarms.iter().any(needs_recheck) {
-            checkpoints.request_after(RECHECK_ELECTIONS, context);
-        }
-        for (member, checkpoint, agreement) in checkpoints.agreements(context) {
-            if self.judged.get(&member) >= Some(&checkpoint) {
-                continue;
-            }
-            let active = alarms.get(member, AlarmKind::Corrupt);
-            let cause = match agreement {
-                Agreement::Majority => None,
-                Agreement::Minority => Some(AlarmCause::Outvoted),
-                Agreement::Undecided => Some(AlarmCause::Disagreement),
-            };
-            let is_manual = active.is_some_and(|alarm| alarm.cause.is_manual());
-            if !is_manual && active.map(|alarm| alarm.cause) != cause {
-                return cause
-                    .map(|cause| Alarm::new(member, cause).raising())
-                    .or(active.map(Alarm::clearing));
-            }
-            self.judged.insert(member, checkpoint);
-        }
-        None
     }
 
     pub(crate) fn assert_invariants(&self, context: &Context) {

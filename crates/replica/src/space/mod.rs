@@ -2,10 +2,9 @@
 //! raises. `docs/decisions/0016-space-manages-itself.md` gives the reasons.
 
 mod admitting;
-mod auto_compaction;
+pub(crate) mod compaction;
 pub(crate) mod coordinator;
 pub(crate) mod disk;
-mod fitting;
 pub(crate) mod growth;
 pub(crate) mod quota;
 pub(crate) mod shortage;

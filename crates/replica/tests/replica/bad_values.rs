@@ -133,7 +133,7 @@ fn refuse_a_logged_put(cluster: &mut Cluster) {
         cluster.tick(15);
         leader
     };
-    let leader = restart_with(cluster, Some(100_000));
+    let leader = restart_with(cluster, Some(17_500));
     cluster.put(leader, "large", &"v".repeat(200_000));
     cluster.put(cluster.follower(), "refused", "v");
     cluster.settle();

@@ -23,6 +23,7 @@ mod member_changes;
 mod pieces;
 mod recorder;
 mod repair;
+mod replay;
 mod requests;
 mod space;
 mod storage;

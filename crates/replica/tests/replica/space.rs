@@ -18,6 +18,7 @@ use crate::cluster::*;
 const NO_SPACE: Reply = Reply::Alarmed(AlarmKind::NoSpace);
 const QUOTA: SpaceLimits = SpaceLimits { quota_bytes: Some(100_000), ..NO_LIMITS };
 const RESERVE: SpaceLimits = SpaceLimits { reserve_bytes: 128 << 10, ..NO_LIMITS };
+const CHOSEN: SpaceLimits = SpaceLimits { is_quota_chosen: true, ..RESERVE };
 const NO_LIMITS: SpaceLimits = SpaceLimits {
     quota_bytes: None,
     memory_bytes: None,
@@ -26,6 +27,7 @@ const NO_LIMITS: SpaceLimits = SpaceLimits {
     reserve_bytes: 0,
     retention: None,
     volume_share_bytes: None,
+    is_quota_chosen: false,
     keeps_all_history: false,
     is_archived: false,
 };
@@ -272,9 +274,9 @@ fn size_after_overwrites(cluster: &mut Cluster, at: NodeId, bytes: u64) -> u64 {
 fn history_is_fitted_into_the_memory_quota() {
     let limits = SpaceLimits { memory_bytes: Some(100_000), ..NO_LIMITS };
     let (mut cluster, leader) = cluster_with(1, limits, 20_000);
-    assert!(size_after_overwrites(&mut cluster, leader, 65_000) >= 65_000);
-    let size = size_after_overwrites(&mut cluster, leader, 75_000);
-    assert!((55_000..65_000).contains(&size), "{size}");
+    assert!(size_after_overwrites(&mut cluster, leader, 85_000) >= 85_000);
+    let size = size_after_overwrites(&mut cluster, leader, 95_000);
+    assert!((79_000..80_100).contains(&size), "{size}");
 }
 
 #[test]
@@ -285,7 +287,7 @@ fn memory_that_is_kept_for_tombstones_counts_when_the_history_is_fitted() {
         for number in 0..25 {
             assert!(is_applied(&write(&mut cluster, leader, put(&format!("{number:01000}"), ""))));
         }
-        assert_eq!(size_after_overwrites(&mut cluster, leader, 60_000) < 60_000, is_compacted);
+        assert_eq!(size_after_overwrites(&mut cluster, leader, 70_000) < 70_000, is_compacted);
     }
 }
 
@@ -299,8 +301,97 @@ fn history_is_fitted_into_the_quota_of_a_voter_that_is_down() {
     cluster.connect_all();
     cluster.crash(small, || true);
     cluster.tick(100);
-    let size = size_after_overwrites(&mut cluster, leader, 75_000);
-    assert!((55_000..65_000).contains(&size), "{size}");
+    let size = size_after_overwrites(&mut cluster, leader, 95_000);
+    assert!((79_000..80_100).contains(&size), "{size}");
+}
+
+/// Restarts a follower with other limits, and returns it.
+fn restart_follower_with(cluster: &mut Cluster, space: SpaceLimits) -> NodeId {
+    let follower = cluster.follower();
+    cluster.crash(follower, || true);
+    cluster.space = space;
+    cluster.start(follower);
+    cluster.connect_all();
+    follower
+}
+
+#[test]
+fn retention_of_0_at_one_voter_keeps_all_history_also_while_it_restarts_or_is_down() {
+    for retention in [None, Some(HistoryRetention::Period(10 * TICK))] {
+        let (mut cluster, leader) = cluster_with(3, SpaceLimits { retention, ..QUOTA }, 20_000);
+        let keeping = SpaceLimits { keeps_all_history: true, ..QUOTA };
+        restart_follower_with(&mut cluster, keeping);
+        assert!(size_after_overwrites(&mut cluster, leader, 95_000) >= 95_000);
+        let keeper = restart_follower_with(&mut cluster, keeping);
+        cluster.crash(keeper, || true);
+        cluster.tick(100);
+        assert_eq!(cluster.life(leader).published.view.compacted(), -1);
+        cluster.space = SpaceLimits { retention, ..QUOTA };
+        cluster.start(keeper);
+        cluster.connect_all();
+        assert!(cluster.life(leader).published.view.compacted() > 0);
+    }
+}
+
+#[test]
+fn history_fits_into_the_smallest_volume_without_an_alarm_unless_a_flag_sets_the_quota() {
+    for (is_quota_chosen, live_keys, expected) in
+        [(false, 0, 79_000..80_100), (false, 40, 130_000..145_000), (true, 0, 150_000..151_000)]
+    {
+        let (mut cluster, leader) = cluster_with(3, NO_LIMITS, 20_000);
+        let volume_share_bytes = Some(100_000);
+        restart_follower_with(
+            &mut cluster,
+            SpaceLimits { volume_share_bytes, is_quota_chosen, ..NO_LIMITS },
+        );
+        put_many(&mut cluster, leader, live_keys, "v");
+        let size = size_after_overwrites(&mut cluster, leader, 150_000);
+        assert!(expected.contains(&size) && cluster.alarmed.is_empty(), "{size}");
+    }
+}
+
+#[test]
+fn long_put_gets_the_space_of_old_history_and_otherwise_stops_no_other_put() {
+    let long = || put("long", &"v".repeat(30_000));
+    let (mut cluster, leader) = cluster_with(1, QUOTA, 20_000);
+    size_after_overwrites(&mut cluster, leader, 72_000);
+    assert_eq!(write(&mut cluster, leader, long()), NO_SPACE);
+    cluster.tick(5);
+    assert!(is_applied(&write(&mut cluster, leader, long())));
+
+    let (mut cluster, leader) = cluster_with(1, QUOTA, 20_000);
+    put_many(&mut cluster, leader, 20, "v");
+    assert_eq!(write(&mut cluster, leader, long()), NO_SPACE);
+    assert!(
+        is_applied(&write(&mut cluster, leader, put("small", ""))) && cluster.alarmed.is_empty()
+    );
+}
+
+#[test]
+fn drained_store_accepts_puts_after_ten_seconds() {
+    let (mut cluster, leader) = cluster_with(3, QUOTA, 20_000);
+    fill(&mut cluster, leader);
+    let all = DeleteRangeRequest { key: "key".into(), range_end: "kez".into(), prev_kv: false };
+    write(&mut cluster, leader, Proposal::new(RequestKind::DeleteRange, &all));
+    for (ticks, is_accepted) in [(99, false), (6, true)] {
+        cluster.tick(ticks);
+        assert_eq!(is_applied(&write(&mut cluster, leader, put("small", ""))), is_accepted);
+    }
+}
+
+#[test]
+fn small_updates_pass_a_full_prefix_quota_only_from_their_feature_level_on() {
+    for (level, is_accepted) in [(FeatureLevel::SAFE_DEFAULTS, false), (FeatureLevel::LATEST, true)]
+    {
+        let mut cluster = Cluster::new(3, 7);
+        cluster.supports.insert(id(3), level);
+        let leader = cluster.restart_all();
+        let quota = wire::log::SetQuota { prefix: "key".into(), keys: 0, bytes: 3008 };
+        write(&mut cluster, leader, Proposal::new(RequestKind::SetQuota, &quota));
+        put_many(&mut cluster, leader, 1, "v");
+        let reply = write(&mut cluster, leader, put("key 0000", &"v".repeat(3100)));
+        assert_eq!(is_applied(&reply), is_accepted);
+    }
 }
 
 #[test]
@@ -308,8 +399,8 @@ fn history_is_fitted_with_the_long_ticks_of_a_raised_heartbeat_interval() {
     let (mut cluster, leader) = cluster_with(1, QUOTA, 20_000);
     cluster.configured_tick = Duration::from_secs(1);
     cluster.restart_all();
-    let size = size_after_overwrites(&mut cluster, leader, 75_000);
-    assert!((55_000..65_000).contains(&size), "{size}");
+    let size = size_after_overwrites(&mut cluster, leader, 95_000);
+    assert!((79_000..80_100).contains(&size), "{size}");
 }
 
 #[test]
@@ -318,7 +409,7 @@ fn history_that_waits_for_its_sweep_causes_no_further_compaction() {
     cluster.budget.sweep_bytes = 1;
     cluster.restart_all();
     let view = |cluster: &Cluster| cluster.life(leader).published.view.clone();
-    while view(&cluster).size() < 90_000 {
+    while view(&cluster).size() < 95_000 {
         assert!(is_applied(&write(&mut cluster, leader, put("key", &"v".repeat(30)))));
     }
     let mut sweeping_ticks = 0;
@@ -337,12 +428,12 @@ fn apply_step(cluster: &mut Cluster, at: NodeId, step: Step) {
     write(cluster, at, Proposal::new(kind, &FollowChange { step: Some(step) }));
 }
 
-/// Returns a standby in its session 1 whose history fills four fifths of its quota, and its leader.
+/// Returns a standby in its session 1 whose history fills over nine tenths of its quota, and its leader.
 fn standby_with_much_history() -> (Cluster, NodeId) {
     let (mut cluster, leader) = cluster_with(1, QUOTA, 1 << 20);
     let attach = Attach { source: 1, revision: 0, first_attempt: 1 };
     apply_step(&mut cluster, leader, Step::Attach(attach));
-    while cluster.life(leader).published.view.size() < 80_000 {
+    while cluster.life(leader).published.view.size() < 91_000 {
         let version = cluster.contents(leader).0;
         let versions = vec![CopiedVersion {
             key: "key".into(),
@@ -558,7 +649,7 @@ fn disks_that_fill_refuse_puts_and_recover_by_deletes() {
 #[test]
 fn history_that_fills_a_disk_before_the_quota_is_compacted_unless_other_files_fill_it() {
     for (volume_share, is_compacted) in [(200_000, true), (2_000_000, false)] {
-        let space = SpaceLimits { volume_share_bytes: Some(volume_share), ..RESERVE };
+        let space = SpaceLimits { volume_share_bytes: Some(volume_share), ..CHOSEN };
         let (mut cluster, leader) = cluster_with(1, space, 1 << 20);
         disk(&cluster, leader).set_capacity(Some(1 << 20));
         for _ in 0..400 {
@@ -583,7 +674,7 @@ fn leaders_volume_counts_for_a_full_follower_that_reports_none() {
 }
 
 fn assert_fitted_for_follower(leaders_share: u64, followers_share: Option<u64>) {
-    let volume = |volume_share_bytes| SpaceLimits { volume_share_bytes, ..RESERVE };
+    let volume = |volume_share_bytes| SpaceLimits { volume_share_bytes, ..CHOSEN };
     let (mut cluster, leader) = cluster_with(3, volume(Some(leaders_share)), 1 << 20);
     let follower = cluster.follower();
     cluster.crash(follower, || true);

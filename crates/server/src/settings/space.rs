@@ -5,8 +5,9 @@ use crate::settings::error::ConfigError;
 use crate::settings::flags::Flags;
 use crate::settings::memory::MemoryBudgets;
 use crate::settings::typed_values::invalid;
-use replica::{HistoryRetention, SpaceLimits};
+use replica::{HistoryRetention, ReadState, SpaceLimits};
 use std::time::Duration;
+use store::Footprint;
 
 /// A memory limit with everything that derives from it.
 #[derive(Clone, Copy, Debug)]
@@ -41,6 +42,18 @@ impl Sizes {
     pub fn quota_for(&self, view: &store::View) -> u64 {
         self.space.quota_for(view.size(), view.memory())
     }
+
+    /// Returns the part of the store that no automatic compaction frees. Only that needs an operator.
+    pub fn lasting(&self, state: &ReadState) -> Footprint {
+        let used = state.view.charged(self.space.tombstone_bytes_max);
+        if state.history.is_kept_whole { used } else { used - state.view.history_size() }
+    }
+
+    /// Returns the share of the fuller quota that this part takes.
+    pub fn lasting_ratio(&self, state: &ReadState) -> f64 {
+        let Footprint { size, memory } = self.lasting(state);
+        size as f64 / self.space.quota_for(size, memory).max(1) as f64
+    }
 }
 
 /// Reads the flags.
@@ -69,6 +82,7 @@ pub fn sizes(
         reserve_bytes: DISK_RESERVE_BYTES,
         retention,
         keeps_all_history: retention.is_none() && !text.is_empty(),
+        is_quota_chosen: quota_bytes.is_some(),
         is_archived: !given.value("backup-url").is_empty(),
         ..SpaceLimits::default()
     };

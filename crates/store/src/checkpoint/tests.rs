@@ -71,6 +71,7 @@ fn is_same(checkpoint: &Checkpoint, restored: &Store) {
     let View { tree, history, .. } = restored.view();
     assert_eq!(tree.live(), checkpoint.0.tree.live());
     assert_eq!(tree.keys(), checkpoint.0.tree.keys());
+    assert_eq!(again.0.live, checkpoint.0.live);
     assert_eq!(history.bytes(), checkpoint.0.history.bytes());
     assert_eq!(history.reachable(), checkpoint.0.history.reachable());
 }

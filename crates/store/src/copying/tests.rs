@@ -74,6 +74,7 @@ proptest! {
             let exported = std::iter::from_fn(|| export.next_version().unwrap().map(drop)).count();
             prop_assert_eq!(exported, before.0.len());
             let restored = through_checkpoint(store);
+            prop_assert_eq!(store.as_view().live, restored.as_view().live);
             prop_assert_eq!(&(keys(&restored), leased_keys(&restored)), &before);
             prop_assert_eq!(&(keys(store), leased_keys(store)), &before);
         }

@@ -49,6 +49,7 @@ fn assert_equal(copy: &View, original: &View, model: &Model) {
     let from = Revision(original.compacted);
     assert!(copy.changes(from).unwrap().eq(original.changes(from).unwrap()));
     assert_eq!(events(copy), events(original));
+    assert_eq!(copy.live, original.live);
     let leases = |view: &View| -> Vec<_> {
         view.leases().map(|lease| (lease, view.lease_keys(lease.id))).collect()
     };

@@ -1,10 +1,10 @@
 //! The size of a store, as quotas and the memory limit count it.
 
 use super::View;
-use crate::command::{LeaseId, Revision};
-use crate::record::{Address, Record};
-use crate::span::Span;
-use std::ops::{AddAssign, ControlFlow};
+use crate::command::Revision;
+use crate::history::Sizes;
+use crate::record::Address;
+use std::ops::{AddAssign, Sub};
 
 /// Bytes of memory that a key takes in the tree, as `tests/store_memory.rs` measures it.
 const KEY_OVERHEAD: u64 = 20;
@@ -29,19 +29,11 @@ pub struct Footprint {
 }
 
 impl Footprint {
-    fn of(record: &Record<'_>) -> Footprint {
-        let (besides, value) = (record.key.len() as u64 + VERSION_OVERHEAD, record.value_len());
-        let in_memory = if record.is_long { LONG_VALUE_OVERHEAD } else { value as u64 };
-        Footprint { size: besides + value as u64, memory: besides + in_memory }
-    }
-
-    fn freed_by(change: &Record<'_>, replaced: Option<Record<'_>>) -> Footprint {
-        let mut freed = replaced.as_ref().map_or_else(Footprint::default, Footprint::of);
-        if change.is_tombstone() {
-            freed += Footprint::of(change);
-            freed += Footprint { size: KEY_OVERHEAD, memory: KEY_OVERHEAD };
-        }
-        freed
+    /// Returns the footprint of some versions, and of so many keys in the tree.
+    fn of(versions: &Sizes, keys: u64) -> Footprint {
+        let size = versions.bytes + VERSION_OVERHEAD * versions.records + KEY_OVERHEAD * keys;
+        let stubs = LONG_VALUE_OVERHEAD * versions.long_values;
+        Footprint { size, memory: size - versions.long_value_bytes + stubs }
     }
 }
 
@@ -51,30 +43,27 @@ impl AddAssign for Footprint {
     }
 }
 
-/// The kind of a change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ChangeKind {
-    /// A put of a new key or of a live one.
-    Put,
-    /// A put of a key whose deletion was still in the history.
-    Recreation,
-    /// A deletion of a key that has no lease, or whose lease still exists.
-    Deletion,
-    /// A deletion of a key whose lease has ended.
-    Expiry,
+/// Subtracts down to 0.
+impl Sub for Footprint {
+    type Output = Footprint;
+
+    fn sub(self, other: Footprint) -> Footprint {
+        let size = self.size.saturating_sub(other.size);
+        Footprint { size, memory: self.memory.saturating_sub(other.memory) }
+    }
 }
 
 /// The effect of one put or deletion of a key on the size of the store.
 #[derive(Clone, Copy, Debug)]
-pub struct ChangeSize {
-    /// The address of the change.
-    pub at: Address,
+pub struct ChangeSize<'a> {
+    /// The address of the following change.
+    pub next: Address,
     /// The revision of the change.
     pub revision: i64,
-    /// The kind of the change.
-    pub kind: ChangeKind,
-    /// The bytes of the change's own record.
-    pub added: Footprint,
+    /// The key.
+    pub key: &'a [u8],
+    /// The bytes of the version that a put has added; 0 for a deletion.
+    pub put: Footprint,
     /// The bytes that a compaction frees once it includes the change.
     pub freed: Footprint,
 }
@@ -109,100 +98,63 @@ impl View {
     /// Returns [`View::size`], plus the memory beyond `spare_bytes` that deleting all keys may add,
     /// because each tombstone repeats its key.
     pub fn charged_bytes(&self, spare_bytes: Option<u64>) -> u64 {
-        let tombstones = self.history.sizes().key_bytes + VERSION_OVERHEAD * self.keys();
-        let (size, excess) =
-            (self.size(), spare_bytes.map_or(0, |it| tombstones.saturating_sub(it)));
+        match self.tombstone_excess(spare_bytes) {
+            0 => self.size(),
+            _ => self.charged(spare_bytes).size,
+        }
+    }
+
+    /// Returns [`View::charged_bytes`] for both quotas.
+    pub fn charged(&self, spare_bytes: Option<u64>) -> Footprint {
+        let (size, memory, excess) =
+            (self.size(), self.memory(), self.tombstone_excess(spare_bytes));
         // In the quota, a byte of memory stands for so many bytes of the size.
-        if excess == 0 {
-            size
-        } else {
-            size + (u128::from(excess) * u128::from(size) / u128::from(self.memory())) as u64
-        }
+        let of_size = (u128::from(excess) * u128::from(size) / u128::from(memory)) as u64;
+        Footprint { size: size + of_size, memory: memory + excess }
     }
 
-    /// Returns the size and the memory without the tombstones, if their keys have the mean length.
-    pub fn without_tombstones(&self) -> Footprint {
-        let count = self.history.deletions_from(self.first_after(self.compacted().max(0)));
-        let each = self.history.sizes().key_bytes / self.history.reachable().max(1);
-        let tombstones = count.saturating_mul(each + VERSION_OVERHEAD);
-        let [size, memory] = [self.size(), self.memory()].map(|it| it.saturating_sub(tombstones));
-        Footprint { size, memory }
+    fn tombstone_excess(&self, spare_bytes: Option<u64>) -> u64 {
+        let tombstones = self.live.key_bytes + VERSION_OVERHEAD * self.live.records;
+        spare_bytes.map_or(0, |spare| tombstones.saturating_sub(spare))
     }
 
-    /// Returns the part of [`View::size`] that a compaction at the current revision would free.
-    /// Reads all keys.
-    pub fn history_size(&self) -> u64 {
-        let mut live = 0;
-        self.scan_live(&Span::new(b"\0", b"\0"), &mut |record| {
-            live += record.payload_len();
-            ControlFlow::Continue(())
-        });
-        self.history.bytes().saturating_sub(live)
-            + VERSION_OVERHEAD * self.history.reachable().saturating_sub(self.keys())
-            + KEY_OVERHEAD * self.tree.keys().saturating_sub(self.keys())
-    }
-
-    /// Returns for each quota about the part of [`View::history_size`] whose innermost quota it is. Reads
-    /// all changes since the last compaction. With `is_of_memory`, counts only the part that is in
-    /// [`View::memory`].
-    pub fn history_by_quota(&self, is_of_memory: bool) -> Vec<u64> {
-        let mut sizes = vec![0; self.quotas().count()];
-        for record in self.records(self.address(Revision(self.compacted().max(0) + 1))) {
-            let Some(place) = self.quota_of(record.key) else { continue };
-            let freed = Footprint::freed_by(&record, self.replaced_by(&record));
-            sizes[place] += if is_of_memory { freed.memory } else { freed.size };
-        }
-        sizes
+    /// Returns the bytes that a compaction at the current revision would free.
+    pub fn history_size(&self) -> Footprint {
+        Footprint::of(self.history.sizes(), self.tree.keys())
+            - Footprint::of(&self.live, self.keys())
     }
 
     /// Iterates over the sizes of the changes from an address on.
-    pub fn change_sizes(&self, from: Address) -> impl Iterator<Item = ChangeSize> {
+    pub fn change_sizes(&self, from: Address) -> impl Iterator<Item = ChangeSize<'_>> {
         self.records(from).map(|record| {
-            let prev = self.replaced_by(&record);
-            let has_ended = |lease| lease != 0 && self.lease(LeaseId(lease)).is_none();
-            let kind = match record.version {
-                0 if prev.as_ref().is_some_and(|it| has_ended(it.lease)) => ChangeKind::Expiry,
-                0 => ChangeKind::Deletion,
-                1 if record.link.is_some() => ChangeKind::Recreation,
-                _ => ChangeKind::Put,
-            };
-            let (added, freed) = (Footprint::of(&record), Footprint::freed_by(&record, prev));
-            ChangeSize { at: record.at, revision: record.mod_revision, kind, added, freed }
+            // The version that becomes history, even one from before the compaction.
+            let replaced = record.link.filter(|_| record.version != 1);
+            let replaced = replaced.and_then(|link| self.history.get(link.prev));
+            let mut freed =
+                replaced.map_or_else(Footprint::default, |it| Footprint::of(&Sizes::of(&it), 0));
+            let mut put = Footprint::default();
+            match record.is_tombstone() {
+                true => freed += Footprint::of(&Sizes::of(&record), 1),
+                false => put += Footprint::of(&Sizes::of(&record), 0),
+            }
+            let (next, revision) = (self.history.next(record.at), record.mod_revision);
+            ChangeSize { next, revision, key: record.key, put, freed }
         })
     }
 
-    /// Returns the version that a change turns into history, even one from before the compaction.
-    fn replaced_by(&self, change: &Record<'_>) -> Option<Record<'_>> {
-        self.history.get(change.link.filter(|_| change.version != 1)?.prev)
+    /// Iterates over the sizes of the changes after a revision that are not compacted.
+    pub fn change_sizes_after(&self, revision: i64) -> impl Iterator<Item = ChangeSize<'_>> {
+        self.change_sizes(self.address(Revision(revision.max(self.compacted) + 1)))
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use crate::{Amount, Command, Compact, DeleteRange, Put, Quota, Store};
-
-    #[test]
-    fn history_of_a_quota_is_not_hidden_by_compacted_or_nested_keys() {
-        let max = Amount { keys: 9, bytes: 0 };
-        let quota = |prefix: &'static str| Command::SetQuota(Quota { prefix: prefix.into(), max });
-        let put = |key: &'static str| {
-            Command::Put(Put { key: key.into(), value: vec![b'v'; 100].into(), ..Put::default() })
-        };
-        let mut store = Store::new();
-        for command in [
-            quota("a/"),
-            quota("a/in/"),
-            put("a/1"),
-            put("a/2"),
-            put("a/3"),
-            Command::Compact(Compact { revision: 4 }),
-            put("a/in/1"),
-            put("a/1"),
-            Command::DeleteRange(DeleteRange { key: "a/2".into(), ..DeleteRange::default() }),
-        ] {
-            store.apply(&command).unwrap();
-        }
-        let view = store.view();
-        assert_eq!(view.history_by_quota(false), [view.history_size(), 0]);
+    /// Iterates over an even sample of the changes that are not compacted: those of about
+    /// `blocks_max` blocks.
+    pub fn sample_of_changes(&self, blocks_max: u64) -> impl Iterator<Item = ChangeSize<'_>> {
+        let (first, end) = (self.address(Revision(self.compacted + 1)), self.end());
+        let step = (end.block() - first.block()) / blocks_max + 1;
+        (first.block()..=end.block()).step_by(step as usize).flat_map(move |block| {
+            let changes = self.change_sizes(first.max(Address::new(block, 0)));
+            changes.take_while(move |it| it.next <= Address::new(block + 1, 0))
+        })
     }
 }

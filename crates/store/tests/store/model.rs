@@ -210,6 +210,22 @@ fn same_changes(store: &Store, model: &Model) {
     }
 }
 
+/// Checks that the size of a swept store's history, and the sum over its changes, is what a compaction
+/// frees.
+fn check_history_size(store: &Store) {
+    let (view, mut compacted) = (store.view(), store.copy());
+    compacted.compact_up_to(view.revision().0);
+    while compacted.sweep(usize::MAX) {}
+    let mut freed = Footprint::default();
+    view.change_sizes_after(0).for_each(|change| freed += change.freed);
+    assert_eq!(compacted.view().history_size(), Footprint::default());
+    assert_eq!(view.history_size().size, view.size() - compacted.size());
+    assert!(
+        freed.size >= view.history_size().size,
+        "it counts each deletion of a key in the index"
+    );
+}
+
 /// Responses apart from the order of keys that are equal in what is sorted by.
 fn by_key(mut result: RangeResult) -> RangeResult {
     result.kvs.sort_by(|a, b| a.key.cmp(&b.key));
@@ -295,6 +311,7 @@ fn run(program: &[Step], cost_limits: CostLimits) {
         same_changes(store, &model);
         same_leases(store, &model);
         assert_eq!(store.view().bytes(), swept.view().bytes(), "what is left is the same");
+        check_history_size(store);
     }
     for (view, then, savepoint) in kept.iter().rev() {
         same_history(view, then);

@@ -300,9 +300,12 @@ pub struct Vitals {
     /// It has --root-password.
     #[prost(bool, tag = "19")]
     pub has_root_password: bool,
-    /// While its disk is low, the size into which the history must fit; otherwise 0.
+    /// The part of its volume into which the history must fit; 0 if it need not.
     #[prost(uint64, tag = "20")]
-    pub low_disk_bytes: u64,
+    pub volume_share_bytes: u64,
+    /// Its --auto-compaction-retention is 0.
+    #[prost(bool, tag = "21")]
+    pub keeps_all_history: bool,
 }
 /// From the leader to a member that has no vote, or that is leaving.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

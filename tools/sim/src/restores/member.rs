@@ -5,8 +5,8 @@ use bytes::Bytes;
 use hash64::Hasher;
 use raft::{EntryKind, Fetch, FetchFor, Index, NodeId};
 use replica::{
-    Config, Exclusion, Founding, Header, Input, Member, Members, MemoryMember, Outbox, SpaceLimits,
-    Storage, StorageError,
+    Config, Exclusion, Founding, Header, Input, Member, Members, MemoryMember, Outbox, Storage,
+    StorageError,
 };
 use store::{Command, Range};
 use wal::MemoryDisk;
@@ -20,7 +20,6 @@ pub(crate) struct Machine {
     /// The marker file `EXCLUDED.*`.
     pub(super) excluded: Option<Exclusion>,
     pub(super) copies: Vec<(MemoryDisk, Members)>,
-    pub(crate) space: SpaceLimits,
     pub(crate) process: Option<MemoryMember>,
     /// The founders that the process has met.
     pub(super) founding: Founding,
@@ -46,12 +45,16 @@ impl Machine {
 
     /// Starts the member, unless its own log shows that it is a stale copy.
     pub(crate) fn start(&mut self, id: NodeId, founders: Vec<Member>, draw: u64) {
+        self.start_with(MemoryMember::config(id, founders, draw));
+    }
+
+    pub(crate) fn start_with(&mut self, config: Config) {
+        let (id, draw) = (config.raft.id, config.boot_id);
         let started = match Storage::start(self.disk.clone(), identity(id), options(), draw) {
             Err(StorageError::OlderCopy { .. }) => return,
             started => started.unwrap_or_else(|error| panic!("n{id} does not start: {error}")),
         };
-        let (known_members, space) = (self.members.clone(), self.space);
-        let config = Config { known_members, space, ..MemoryMember::config(id, founders, draw) };
+        let config = Config { known_members: self.members.clone(), ..config };
         self.process = Some(MemoryMember::new(config, started));
     }
 }

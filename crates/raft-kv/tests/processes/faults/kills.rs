@@ -125,7 +125,9 @@ fn nothing_lost(contents: &pb::RangeResponse, outcomes: &[(String, PutOutcome)])
 #[test]
 fn acknowledged_writes_survive_killed_members() {
     block_on(LocalSet::new().run_until(async {
-        let mut cluster = Cluster::start(Kind::under_test(), 3, &[]).await;
+        let limit = ["--memory-limit=128MiB"];
+        let flags = if Kind::under_test() == Kind::RaftKv { &limit[..] } else { &[] };
+        let mut cluster = Cluster::start(Kind::under_test(), 3, flags).await;
         let load = Rc::new(Load::default());
         let writers: Vec<JoinHandle<_>> = (0..4)
             .map(|n| tokio::task::spawn_local(write(load.clone(), cluster.endpoints(), n)))

@@ -196,7 +196,8 @@ fn alarm_of_the_source_fails_the_probes_of_a_relay() {
         until("it is healthy", async || client(&own, "endpoint health").await.status.success())
             .await;
         let connection = crate::support::cluster::connect(&own.members[0]);
-        while store::put(&connection, "key", 60_000).await.is_ok() {}
+        store::put(&connection, "key", 80_000).await.unwrap();
+        store::put(&connection, "key", 60_000).await.unwrap_err();
         until("it lists the alarm", async || !store::alarms(&connection).await.is_empty()).await;
         assert_prints(&client(&own, "endpoint health").await, false, &["NOSPACE"]);
         assert_prints(&client(&own, "alarm disarm").await, false, &["is the source's"]);

@@ -15,7 +15,7 @@ use crate::support::writers::Writers;
 #[test]
 fn no_put_fails_in_a_rolling_restart() {
     run_alone(async {
-        let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
+        let mut cluster = Cluster::start(Kind::RaftKv, 3, &["--memory-limit=64MiB"]).await;
         let writers = Writers::start(cluster.endpoints());
         for number in [0, 1, 2, 0, 1, 2] {
             writers.progress().await;

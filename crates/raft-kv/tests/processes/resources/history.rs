@@ -8,11 +8,11 @@ use tonic::Code;
 
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, connect};
-use crate::support::command::{client, stdout};
+use crate::support::command::{assert_prints, client};
 use crate::support::kv::{Connection, status};
 use crate::support::site::{self, Site};
 use crate::support::store::{alarms, put, until};
-use crate::support::teams::{self, as_root, login};
+use crate::support::teams::{self, as_root, login, metric};
 
 const QUOTA: &str = "--quota-backend-bytes=2000000";
 const VALUE_BYTES: usize = 20_000;
@@ -39,14 +39,31 @@ fn leader_fits_the_history_into_the_smallest_quota_and_reports_that() {
         cluster.wait_until_serving().await;
         until("m1 leads", async || cluster.leader().await == 0).await;
         let connection = connect(&cluster.members[0]);
-        overwrite(&connection, "key", 75).await;
+        overwrite(&connection, "app/key", 92).await;
         cluster.members[0].says("--auto-compaction-retention does not fit", 0).await;
-        assert!(is_compacted(&connection, 10).await && !is_compacted(&connection, 25).await);
-        let size = status(&cluster.members[0].endpoint()).await.unwrap().db_size;
-        // If the puts were slow, only a tenth is old enough at first, which leaves less than seven.
-        assert!((1_100_000..1_400_000).contains(&size), "{size}");
-        let printed = String::from_utf8(client(&cluster, "status").await.stdout).unwrap();
-        assert!(printed.contains(" fit, or "), "{printed}");
+        assert!(is_compacted(&connection, 2).await && !is_compacted(&connection, 20).await);
+        let size = async || status(&cluster.members[0].endpoint()).await.unwrap().db_size;
+        // If the puts were slow, little is old enough at first.
+        assert!((1_570_000..1_860_000).contains(&size().await));
+        let problem =
+            ["retention of 1h0m0s does not fit; only", "\"app/key\" has 100 %", "raise --quota"];
+        assert_prints(&client(&cluster, "status").await, false, &problem);
+        assert!(metric(&cluster.members[2], "raftkv_store_quota_usage_ratio") < Some(0.1));
+        assert!(!cluster.members[2].log().contains("of its quota"));
+
+        // The problem outlasts a restart of all members, and ends with its remedy.
+        for (quota, is_ok) in [("2000000", false), ("20000000", true)] {
+            cluster.members.iter_mut().for_each(|member| member.kill());
+            cluster.members[2].set_flag("quota-backend-bytes", quota);
+            cluster.members.iter_mut().for_each(|member| member.start());
+            cluster.wait_until_serving().await;
+            let is_right = async || {
+                let output = client(&cluster, "status").await;
+                let fits = !String::from_utf8_lossy(&output.stdout).contains("does not fit");
+                fits == is_ok
+            };
+            until("status follows the quota", is_right).await;
+        }
     });
 }
 
@@ -66,9 +83,11 @@ fn burst_of_puts_resumes_without_an_operator_unless_the_retention_is_0() {
         until("it compacts", async || is_compacted(&fitted, 2).await).await;
         until("puts resume", async || put(&fitted, "key", VALUE_BYTES).await.is_ok()).await;
         assert_eq!((alarms(&kept).await.len(), is_compacted(&kept, 2).await), (1, false));
-        // If the puts were slow, the first compaction leaves enough young history for a warning.
         until("it is healthy", async || client(&default, "status").await.status.success()).await;
-        assert!(stdout(client(&default, "status").await).contains("when the history fills"));
+        let printed = client(&default, "status").await;
+        assert_prints(&printed, true, &["when the history fills", "% without the history"]);
+        assert_prints(&client(&keeping, "status").await, false, &["the store uses 9"]);
+        assert!(metric(&keeping.members[0], "raftkv_store_quota_usage_ratio") > Some(0.9));
     });
 }
 
@@ -84,7 +103,6 @@ fn team_that_was_refused_for_its_history_writes_again_without_an_operator() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         until("the team writes", async || put(&team, "a/key", VALUE_BYTES).await.is_ok()).await;
-        assert!(is_compacted(&team, 2).await);
         assert_eq!(alarms(&team).await, []);
     });
 }
@@ -110,6 +128,7 @@ fn standby_of_equal_size_catches_up_after_a_long_outage() {
         // All keys are replaced, and the source compacts past the standby's revision.
         let root = source.client("root");
         put_keys(&source, 0..44).await;
+        put_keys(&source, 0..3).await;
         let is_compacted =
             async |revision| root.get(Get::key("key").revision(revision)).await.is_err();
         until("the source compacts", async || is_compacted(copied + 1).await).await;
@@ -126,12 +145,51 @@ fn smaller_standby_fits_the_history_of_its_source() {
     block_on(async {
         let source = Site::source(Kind::RaftKv, 1, None).await;
         let standby = source.start_follower(1, &[QUOTA]).await;
-        put_keys(&source, std::iter::repeat_n(0, 80)).await;
+        put_keys(&source, std::iter::repeat_n(0, 92)).await;
         let (old, copy) = (|| Get::key("key-0").revision(3), standby.client("root"));
         until("the standby compacts", async || copy.get(old()).await.is_err()).await;
         put_keys(&source, std::iter::repeat_n(0, 30)).await;
         standby.succeeds("follow verify").await;
         source.client("root").get(old()).await.unwrap();
         standby.succeeds("follow promote --yes").await;
+    });
+}
+
+#[test]
+fn standby_warns_that_a_new_copy_would_not_fit_and_downloads_it_only_once() {
+    block_on(async {
+        let mut source = Site::source(Kind::RaftKv, 1, None).await;
+        // Its port serves the metrics of the source.
+        let metrics = Cluster::new(Kind::RaftKv, 1, &[]).members.remove(0);
+        source.kill();
+        let url = format!("http://{}", metrics.endpoint());
+        source.cluster.members[0].set_flag("listen-metrics-urls", &url);
+        source.start();
+        put_keys(&source, 0..60).await;
+        let mut standby = source.start_follower(1, &[QUOTA]).await;
+        let warning = "a new copy must fit beside the old one";
+        assert!(String::from_utf8_lossy(&standby.run("status").await.stdout).contains(warning));
+        standby.kill();
+        source.client("root").compact(put_keys(&source, 0..60).await, true).await.unwrap();
+        standby.start();
+        standby.until_obstacle("database space exceeded").await;
+        // Each further attempt asks for the size of the source.
+        let calls = |method: &str| {
+            let labels = "grpc_service=\"etcdserverpb.Maintenance\",grpc_type";
+            let kind = if method == "Status" { "unary" } else { "server_stream" };
+            let series = format!(
+                "grpc_server_started_total{{grpc_method=\"{method}\",{labels}=\"{kind}\"}}"
+            );
+            metric(&metrics, &series).unwrap()
+        };
+        let (downloads, attempts) = (calls("Snapshot"), calls("Status"));
+        until("it has retried", async || calls("Status") >= attempts + 3.0).await;
+        assert_eq!(calls("Snapshot"), downloads);
+
+        standby.kill();
+        standby.cluster.members[0].set_flag("quota-backend-bytes", "4000000");
+        standby.start();
+        standby.succeeds("follow verify").await;
+        assert!(!standby.succeeds("status").await.contains(warning));
     });
 }

@@ -33,7 +33,7 @@ fn quota_refuses_growth_of_its_prefix_only_and_survives_a_restore() {
         as_root(&cluster, "quota set /a/ --keys=2 --bytes=4kB").await;
         as_root(&cluster, "user limit b --requests=500").await;
         put(&team, "/a/2", 996).await.unwrap();
-        for (key, bytes, limit) in [("/a/3", 1, "2 keys"), ("/a/2", 2997, "4000 bytes")] {
+        for (key, bytes, limit) in [("/a/3", 1, "2 keys"), ("/a/2", 3397, "4000 bytes")] {
             let refusal = put(&team, key, bytes).await.unwrap_err();
             assert_eq!(refusal.code(), Code::ResourceExhausted);
             assert!(refusal.message().contains(&format!("\"/a/\" may hold {limit}")), "{refusal}");
@@ -112,6 +112,7 @@ fn put_beyond_its_prefix_quota_and_the_free_space_raises_no_alarm() {
         let cluster = teams::start(&["--quota-backend-bytes=500000"]).await;
         as_root(&cluster, "quota set a/ --bytes 100KiB").await;
         let team = login(&cluster.members[0], "a").await;
+        put(&team, "b/large", 440_000).await.unwrap();
         for (key, raised) in [("a/key", 0), ("b/key", 1)] {
             assert_eq!(put(&team, key, 600_000).await.unwrap_err().code(), Code::ResourceExhausted);
             assert_eq!(alarms(&team).await.len(), raised);

@@ -8,7 +8,7 @@ use replica::{
     CheckpointEvent, CheckpointWork, Config, Divergence, FeatureLevel, Input, Member, MemoryMember,
     Outbox, PeerMessage, Proposal, Reply, RequestId, RequestKind, Storage,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use store::{KeyValue, Outcome, Range};
 use wal::MemoryDisk;
@@ -73,6 +73,10 @@ pub struct Cluster {
     pub probes: Vec<NodeId>,
     /// The members that found their state to differ from the others'.
     pub diverged: Vec<(NodeId, Divergence)>,
+    /// The most memory that any member's store has taken after a round.
+    pub peak_memory: u64,
+    /// The members whose alarms any member has shown.
+    pub alarmed: BTreeSet<NodeId>,
 }
 
 /// A reply, and where it came from.
@@ -122,6 +126,8 @@ impl Cluster {
             frozen: Vec::new(),
             probes: Vec::new(),
             diverged: Vec::new(),
+            peak_memory: 0,
+            alarmed: BTreeSet::new(),
         };
         for number in 1..=size {
             cluster.slots.insert(id(number), Slot { disk: MemoryDisk::default(), life: None });
@@ -281,6 +287,8 @@ impl Cluster {
                 _ => {}
             }
         }
+        self.peak_memory = self.peak_memory.max(life.published.view.memory());
+        self.alarmed.extend(life.published.cluster.alarms.iter().map(|alarm| alarm.member));
         let status = life.published.status;
         let revision = life.published.view.revision().0;
         assert_eq!(status, life.replica.status(), "readers see the latest status");

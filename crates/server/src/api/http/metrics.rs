@@ -118,6 +118,7 @@ impl Page {
         self.gauge("etcd_mvcc_db_total_size_in_bytes", "Size of the store, as the quota counts it.", view.size());
         self.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "The same, because nothing needs defragmenting.", view.size());
         self.gauge("etcd_server_quota_backend_bytes", "The size of the store at which puts are refused.", service.setup.quota_for(view));
+        self.labelled("raftkv_store_quota_usage_ratio", "The part of the store quota that no automatic compaction frees.", &[], service.setup.sizes.load().lasting_ratio(state));
         self.add_values(view);
         self.gauge("etcd_debugging_mvcc_current_revision", "The store's revision.", view.revision().0 as u64);
         self.gauge("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction.", view.compacted().max(0) as u64);

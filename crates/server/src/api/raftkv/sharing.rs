@@ -14,7 +14,7 @@ use crate::rpc::call::{Call, Caller, status};
 use bytes::Bytes;
 use prost::Message;
 use proto::sharing as pb;
-use replica::{Action, Actor, Rates, Reply, RequestKind};
+use replica::{Action, Actor, Alarm, AlarmCause, Rates, Reply, RequestKind};
 use std::sync::Arc;
 use store::{Amount, Command, Outcome, Quota, Span};
 use tonic::Status;
@@ -74,11 +74,18 @@ fn serve<Q, A, F>(
 }
 
 fn store_limits(service: &MemberHandle) -> Option<pb::StoreLimits> {
-    let (state, space) = (service.published.load(), service.setup.sizes.load().space);
+    let (state, sizes) = (service.published.load(), service.setup.sizes.load());
     let limits = state.cluster.feature_level.cost_limits(store::CostLimits::default());
     let mut store = pb::StoreLimits::default();
-    (store.size_max, store.memory_max) = (space.quota_bytes?, space.memory_bytes?);
+    (store.size_max, store.memory_max) = (sizes.space.quota_bytes?, sizes.space.memory_bytes?);
     (store.memory, store.separate_min) = (state.view.memory(), limits.long_value_bytes_min? as u64);
+    let volume = state.health.own.capacity.volume_share_bytes;
+    store.fitted_size_max = volume.unwrap_or(u64::MAX).min(store.size_max);
+    let stays = |it: Alarm| matches!(it.cause, AlarmCause::Disk | AlarmCause::ManualNoSpace);
+    if !state.history.is_kept_whole && !state.cluster.alarms.iter().any(stays) {
+        let live = sizes.lasting(&state);
+        (store.live_size, store.live_memory) = (live.size, live.memory);
+    }
     Some(store)
 }
 

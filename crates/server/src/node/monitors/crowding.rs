@@ -1,8 +1,9 @@
-//! Stops the team that fills the store with history or leases, before NOSPACE stops all teams.
+//! Stops the team that fills the store with new history or leases, before NOSPACE stops all teams.
 //!
-//! Once all prefixes, or all leases, take [`FREE_FACTOR`] times the free space, the largest teams
-//! are refused. Each member decides for its own clients, so no stored format is involved. It knows
-//! the users of the leases that it has granted since its start.
+//! Only the history of the last 10 s counts, because the leader discards older history. Once all
+//! prefixes, or all leases, take [`FREE_FACTOR`] times the free space, the largest teams are refused.
+//! Each member decides for its own clients, so no stored format is involved. It knows the users of the
+//! leases that it has granted since its start.
 
 use crate::base::fair_queue::Holder;
 use crate::base::logging::key_text;
@@ -11,11 +12,12 @@ use crate::node::handle::MemberHandle;
 use crate::settings::memory::mebibytes;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use replica::SpaceLimits;
+use proto::texts::PREFIX_CROWDS;
+use replica::{ReadState, SpaceLimits};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use store::{Command, LEASE_OVERHEAD, LeaseId, View};
+use store::{Command, Footprint, LEASE_OVERHEAD, LeaseId, View};
 use tonic::Status;
 use tracing::{info, warn};
 
@@ -67,14 +69,12 @@ struct Usage {
 }
 
 impl Usage {
-    fn of(view: &View, limits: &SpaceLimits) -> Usage {
-        let quota = limits.quota_for(view.size(), view.memory());
-        let is_of_memory = quota < limits.quota_bytes.unwrap_or(u64::MAX);
-        let used = if is_of_memory { view.memory() } else { view.size() };
-        // The store quota is in bytes of the size, even if it derives from the memory.
-        let free = quota.saturating_sub(view.charged_bytes(limits.tombstone_bytes_max));
-        let free = (u128::from(free) * u128::from(used) / u128::from(view.size())) as u64;
-        Usage { is_of_memory, used, free }
+    /// Returns the usage without this much history.
+    fn of(view: &View, limits: &SpaceLimits, history: Footprint) -> Usage {
+        let (used, quotas) = (view.charged(limits.tombstone_bytes_max) - history, limits.quotas());
+        let is_of_memory = limits.quota_for(used.size, used.memory) < quotas.size;
+        let [used, quota] = [used, quotas].map(|it| if is_of_memory { it.memory } else { it.size });
+        Usage { is_of_memory, used, free: quota.saturating_sub(used) }
     }
 
     fn is_crowded(self) -> bool {
@@ -95,8 +95,7 @@ impl Crowding {
         let Some(refused) = refused.as_ref() else { return Ok(()) };
         command.puts().find_map(|put| refused.prefix_of(&put.key)).map_or(Ok(()), |prefix| {
             Err(Status::resource_exhausted(format!(
-                "raft-kv: the history below the prefix {:?} nearly fills the store; its puts are \
-                 refused until a compaction",
+                "{PREFIX_CROWDS} {:?} nearly fills the store; its puts are refused for up to 10 s",
                 key_text(prefix)
             )))
         })
@@ -125,7 +124,8 @@ impl Crowding {
     }
 
     /// Forgets the leases that have ended, and returns the teams to refuse.
-    fn count(&self, view: &View, usage: Usage) -> Refused {
+    fn count(&self, view: &View, limits: &SpaceLimits, new_after: i64) -> Refused {
+        let (usage, prefixes) = crowding_prefixes(view, limits, new_after);
         let _counting = self.counting.lock().unwrap_or_else(PoisonError::into_inner);
         let mut grants = std::mem::take(&mut *self.grants());
         grants.retain(|_, leases| {
@@ -151,7 +151,6 @@ impl Crowding {
             leases.append(newer);
             *newer = leases;
         }
-        let prefixes = crowding_prefixes(view, usage);
         let is_nested = |it: &&Bytes| {
             !prefixes.contains(*it) && prefixes.iter().any(|outer| it.starts_with(outer))
         };
@@ -172,8 +171,8 @@ impl Crowding {
                 prefixes = names(prefixes),
                 users = names(users),
                 free = mebibytes(free),
-                "the history below these prefixes, or the leases of these users, nearly fill the store, \
-                 so they may add no more. Compact, or revoke leases"
+                "the history of the last 10 s below these prefixes, or the leases of these users, nearly \
+                 fill the store, so they may add no more. Limit their rates, or revoke leases"
             ),
             None => info!("no prefix or user crowds the store any more"),
         }
@@ -185,17 +184,24 @@ impl Crowding {
     }
 }
 
-/// Returns the prefixes whose history crowds the store. The empty prefix is no team.
-fn crowding_prefixes(view: &View, usage: Usage) -> BTreeSet<Bytes> {
-    let prefixes = Vec::from_iter(view.quotas().map(|(quota, _)| &quota.prefix));
-    if !usage.is_crowded() || prefixes.is_empty() {
-        return BTreeSet::new();
+/// Returns the usage without the history up to the revision `new_after`, and the prefixes whose later
+/// history crowds the store. The empty prefix is no team.
+fn crowding_prefixes(
+    view: &View,
+    limits: &SpaceLimits,
+    new_after: i64,
+) -> (Usage, BTreeSet<Bytes>) {
+    let mut teams = Vec::from_iter(view.quotas().map(|it| (&it.0.prefix, Footprint::default())));
+    let mut old = view.history_size();
+    for change in view.change_sizes_after(new_after.min(view.revision().0)) {
+        old = old - change.freed;
+        view.quota_of(change.key).inspect(|place| teams[*place].1 += change.freed);
     }
-    let history = view.history_by_quota(usage.is_of_memory);
-    let (prefixes, shares): (Vec<&Bytes>, Vec<u64>) =
-        prefixes.into_iter().zip(history).filter(|it| !it.0.is_empty()).unzip();
-    let bytes_max = share_max(&shares, usage.used, usage.free);
-    prefixes.into_iter().zip(shares).filter(|it| it.1 > bytes_max).map(|it| it.0.clone()).collect()
+    let usage = Usage::of(view, limits, old);
+    teams.retain(|it| !it.0.is_empty() && usage.is_crowded());
+    let bytes = |(_, new): &(_, Footprint)| if usage.is_of_memory { new.memory } else { new.size };
+    let bytes_max = share_max(&Vec::from_iter(teams.iter().map(bytes)), usage.used, usage.free);
+    (usage, teams.iter().filter(|it| bytes(it) > bytes_max).map(|it| it.0.clone()).collect())
 }
 
 /// Returns the bytes above which a team is refused, given the bytes that each team takes.
@@ -211,20 +217,28 @@ fn share_max(shares: &[u64], store_bytes: u64, free: u64) -> u64 {
 
 /// Keeps the refused teams current.
 pub async fn watch(service: Arc<MemberHandle>) {
-    let usage_of = |view: &View| Usage::of(view, &service.setup.sizes.load().space);
+    let limits = || service.setup.sizes.load().space;
+    // All history may be new, unless there is no new change.
+    let usage_of = |state: &ReadState| {
+        let has_news = state.view.revision().0 > state.history.new_after;
+        let old = if has_news { Footprint::default() } else { state.view.history_size() };
+        Usage::of(&state.view, &limits(), old)
+    };
     loop {
-        let (view, began) = (service.published.load().view.clone(), Instant::now());
-        let usage = usage_of(&view);
+        let (state, began) = (service.published.load_full(), Instant::now());
+        let (usage, view) = (usage_of(&state), &state.view);
         let grants: usize = service.crowding.grants().values().map(Vec::len).sum();
         let has_teams = grants > 0 || view.quotas().next().is_some();
         let refused = if has_teams && usage.is_crowded()
             || grants > 2 * view.lease_count() + ENDED_LEASES_MAX
         {
-            let shared = Arc::clone(&service);
-            let count = move |_: &dyn Fn() -> bool| shared.crowding.count(&view, usage);
+            let (shared, limits) = (Arc::clone(&service), limits());
+            let count = move |_: &dyn Fn() -> bool| {
+                shared.crowding.count(&state.view, &limits, state.history.new_after)
+            };
             service.resources.executors.readers.run(Holder::default(), Length::Long, count).await
         } else {
-            drop(view);
+            drop(state);
             Refused::default()
         };
         service.crowding.publish(refused, usage.free);
@@ -232,7 +246,7 @@ pub async fn watch(service: Arc<MemberHandle>) {
         tokio::time::sleep(PAUSE).await;
         let is_similar =
             |now: Usage| now.is_of_memory == usage.is_of_memory && now.free >= usage.free / 4 * 3;
-        while Instant::now() < due && is_similar(usage_of(&service.published.load().view)) {
+        while Instant::now() < due && is_similar(usage_of(&service.published.load())) {
             tokio::time::sleep(PAUSE).await;
         }
     }
@@ -244,7 +258,7 @@ mod tests {
     use store::{Amount, CostLimits, Put, Quota, Store};
 
     #[test]
-    fn each_quota_refuses_the_team_that_fills_it() {
+    fn each_quota_refuses_the_team_that_fills_it_with_new_history() {
         let costs = CostLimits { long_value_bytes_min: Some(512), ..CostLimits::default() };
         let mut store = Store::with_cost_limits(costs.sliced());
         for (key, value_bytes, versions) in [("short", 400, 500), ("long", 100_000, 30)] {
@@ -260,11 +274,12 @@ mod tests {
         let of_disk = SpaceLimits { quota_bytes: Some(view.size() / 10 * 11), ..none };
         let of_memory = SpaceLimits { memory_bytes: Some(view.memory() / 10 * 11), ..none };
         for (limits, team) in [(of_disk, "long"), (of_memory, "short")] {
-            let refused = crowding_prefixes(&view, Usage::of(&view, &limits));
-            assert_eq!(refused, BTreeSet::from([Bytes::from(team)]));
+            assert_eq!(crowding_prefixes(&view, &limits, 0).1, BTreeSet::from([Bytes::from(team)]));
+            assert_eq!(crowding_prefixes(&view, &limits, 525).1, BTreeSet::new());
         }
         let with_tombstones = SpaceLimits { tombstone_bytes_max: Some(0), ..of_memory };
-        assert!(Usage::of(&view, &with_tombstones).free < Usage::of(&view, &of_memory).free);
+        let free = |limits| Usage::of(&view, limits, Footprint::default()).free;
+        assert!(free(&with_tombstones) < free(&of_memory));
     }
 
     #[test]

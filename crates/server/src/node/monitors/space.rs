@@ -1,12 +1,10 @@
 //! Log lines about space: the limits at the start, a store or disk that fills, and alarms.
 
 use crate::base::cluster::label;
-use crate::base::fair_queue::Holder;
 use crate::base::limits::{
     CONNECTION_BYTES, LONG_LIVED_CALL_BYTES, QUOTA_WARNING_INTERVAL, QUOTA_WARNING_PERCENT,
     SPACE_INTERVAL,
 };
-use crate::base::workers::Length;
 use crate::node::exit::Exit;
 use crate::node::handle::MemberHandle;
 use crate::settings::memory::{MemoryBudgets, limit_for_quota, mebibytes};
@@ -15,8 +13,8 @@ use go_values::format_duration;
 use proto::etcdserverpb::AlarmType;
 use replica::{Alarm, AlarmCause, AlarmKind, Alarms, DiskLevel, ReadState};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-use store::Revision;
+use std::time::{Duration, Instant, UNIX_EPOCH};
+use store::{Footprint, Revision};
 use tracing::{error, info, warn};
 
 const SHORTAGE_WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -152,25 +150,23 @@ pub fn note_disk(before: DiskLevel, now: DiskLevel) {
     }
 }
 
-/// Returns the history that the store has, in revisions and in seconds, if this member has
-/// compacted the rest because it filled the store.
-pub fn fitting_history(state: &ReadState) -> Option<(i64, u64)> {
-    if !state.has_fitted_history {
-        return None;
-    }
-    let (view, times) = (&state.view, &state.cluster.times);
-    let second_of = |revision: i64| times.second_of(Revision(revision)).map(|it| it.0);
-    let last = times.iter().next_back().map(|it| it.second);
-    let seconds = last.zip(second_of(view.compacted())).map(|it| it.0.saturating_sub(it.1));
+/// Returns the history that the store has, in revisions and in seconds.
+pub fn kept_history(state: &ReadState) -> (i64, u64) {
+    let (view, now) = (&state.view, UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
+    let since = state.cluster.times.second_of(Revision(view.compacted())).map_or(now, |it| it.0);
     // The compacted revision itself can still be read.
-    Some((view.revision().0 - view.compacted() + 1, seconds.unwrap_or(0)))
+    (view.revision().0 - view.compacted() + 1, now.saturating_sub(since))
 }
 
-/// Logs the last compaction, if it was for the sake of the quota. Returns whether it was.
+/// Logs the last compaction, if this member has made it for the sake of the quota. Returns whether
+/// it has.
 fn note_fitting(member: &MemberHandle, state: &ReadState) -> bool {
-    let Some((revisions, seconds)) = fitting_history(state) else { return false };
-    let (revision, period) =
-        (state.view.compacted(), format_duration(Duration::from_secs(seconds)));
+    let revision = state.view.compacted();
+    if state.history.fitted != revision || revision == 0 {
+        return false;
+    }
+    let (revisions, seconds) = kept_history(state);
+    let period = format_duration(Duration::from_secs(seconds));
     if member.config.sizes.space.retention.is_some() {
         warn!(
             revision,
@@ -188,7 +184,7 @@ fn note_fitting(member: &MemberHandle, state: &ReadState) -> bool {
     true
 }
 
-/// Warns when the store nears its quota or the disk is low, and again each hour while that lasts.
+/// Warns when the live keys near the quota or the disk is low, and again each hour while that lasts.
 /// Logs the compactions for the sake of the quota, at most one a minute.
 pub async fn warn_early(member: Arc<MemberHandle>) {
     let (mut store_warned, mut disk_warned, mut fitted) = (None, None, None);
@@ -202,53 +198,45 @@ pub async fn warn_early(member: Arc<MemberHandle>) {
         if fitted.is_none_or(is_new) && note_fitting(&member, &published) {
             fitted = Some((compacted, Instant::now()));
         }
-        let quota = member.setup.quota_for(&published.view);
         if matches!(published.disk, DiskLevel::Low | DiskLevel::Short) && is_due(disk_warned) {
             disk_warned = Some(Instant::now());
             warn!("disk space is low; keeping only one checkpoint and little log. Add space");
         }
-        let percent = published.view.size().saturating_mul(100) / quota.max(1);
+        let sizes = member.setup.sizes.load_full();
+        let percent = (100.0 * sizes.lasting_ratio(&published)) as u64;
         if percent >= QUOTA_WARNING_PERCENT && published.shortage.is_none() && is_due(store_warned)
         {
             store_warned = Some(Instant::now());
-            let sizes = member.setup.sizes.load_full();
-            let note = move |_: &dyn Fn() -> bool| note_store(&sizes, &published, quota);
-            member.resources.executors.readers.run(Holder::default(), Length::Long, note).await;
-        } else {
-            drop(published);
-            store_warned = store_warned.filter(|_| percent >= QUOTA_WARNING_PERCENT / 2);
+            note_store(&sizes, &published, percent);
         }
+        store_warned = store_warned.filter(|_| percent >= QUOTA_WARNING_PERCENT / 2);
+        drop(published);
         tokio::time::sleep(SPACE_INTERVAL).await;
     }
 }
 
-fn note_store(sizes: &Sizes, state: &ReadState, quota: u64) {
-    let (size, history) = (state.view.size(), state.view.history_size());
-    let advice = match sizes.space.keeps_all_history {
-        true if 4 * history > size => "Compact, or remove --auto-compaction-retention=0",
-        false if 4 * history > size => {
-            "The history is compacted before it fills the store, except that of the latest deletes. \
-             Raise the quota, or compact unless keys were deleted by mistake"
-        }
-        _ if 2 * state.view.lease_count() as u64 * store::LEASE_OVERHEAD > size => {
-            "Most of it is leases: revoke some, or find the client that grants them"
-        }
-        _ if sizes.space.quota_bytes > Some(quota)
-            || size == state.view.memory() && quota == sizes.memory.store =>
-        {
-            "Delete keys and compact, or add memory and raise --memory-limit"
-        }
-        _ if sizes.quota_flag.is_some() => {
-            "Delete keys and compact, or raise --quota-backend-bytes"
-        }
-        _ => "Delete keys and compact, or enlarge the volume",
+fn note_store(sizes: &Sizes, state: &ReadState, percent: u64) {
+    let (Footprint { size, memory }, history) = (sizes.lasting(state), state.view.history_size());
+    let quota = sizes.space.quota_for(size, memory);
+    let advice = if state.history.is_kept_whole && 4 * history.size > size {
+        "Compact unless you need the history, or remove --auto-compaction-retention=0"
+    } else if 2 * state.view.lease_count() as u64 * store::LEASE_OVERHEAD > size {
+        "Most of it is leases: revoke some, or find the client that grants them"
+    } else if sizes.space.quota_bytes > Some(quota) || size == memory && quota == sizes.memory.store
+    {
+        "Delete keys, or add memory and raise --memory-limit"
+    } else if sizes.quota_flag.is_some() {
+        "Delete keys, or raise --quota-backend-bytes"
+    } else {
+        "Delete keys, or enlarge the volume"
     };
+    let counted = if state.history.is_kept_whole { "with" } else { "without" };
     warn!(
         size = mebibytes(size),
-        history = mebibytes(history),
+        history = mebibytes(history.size),
         quota = mebibytes(quota),
-        "the store uses {} % of its quota; puts are refused when it is full. {advice}",
-        size.saturating_mul(100) / quota.max(1)
+        "the store uses {percent} % of its quota {counted} its history; puts are refused when it is \
+         full. {advice}"
     );
 }
 
@@ -267,12 +255,13 @@ pub fn alarm_advice(cause: AlarmCause) -> &'static str {
             "an operator activated it; writes are refused until `raft-kv alarm disarm`"
         }
         AlarmCause::Quota => {
-            "the store has reached that member's quota, so puts are refused. Delete keys and \
-             compact, or raise the quota; the alarm then clears itself"
+            "the store has reached that member's quota, so puts are refused. Unless a retention \
+             is 0, the leader discards old history if that helps. If the alarm stays, delete keys \
+             or raise the quota; it then clears itself"
         }
         AlarmCause::Disk => {
             "that member's disk is full, so puts are refused. Add space, or delete keys and \
-             compact; the alarm then clears itself"
+             compact once you no longer need their history; the alarm then clears itself"
         }
         AlarmCause::Disagreement => {
             "the members' data differs and no majority agrees, so writes are refused. Start all \

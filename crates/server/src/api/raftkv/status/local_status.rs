@@ -1,5 +1,6 @@
 //! This member's part of the responses of `raftkv.status.v1.ClusterStatus`.
 
+use super::history_fit::{self, retention_text};
 use super::overview::{self, certificate};
 use crate::api::raftkv::backup;
 use crate::api::raftkv::follow::follow_status;
@@ -11,12 +12,11 @@ use crate::base::logging;
 use crate::base::workers::Length;
 use crate::net::tls::needs_renewal;
 use crate::node::handle::MemberHandle;
-use crate::node::monitors::space::fitting_history;
 use crate::node::standby::Mode;
 use go_values::format_duration;
 use proto::monitor::{EventsResponse, TopRequest};
 use proto::status as pb;
-use replica::{Actor, DiskLevel, FeatureLevel, HistoryRetention};
+use replica::{Actor, DiskLevel, FeatureLevel};
 use std::sync::Arc;
 use tonic::Status;
 
@@ -58,7 +58,9 @@ fn state_part(service: &MemberHandle) -> pb::MemberPart {
     (space.memory_bytes, space.memory_quota_bytes) = (state.view.memory(), sizes.memory.store);
     space.is_disk_low = state.disk != DiskLevel::Ample;
     space.is_crowded = service.crowding.refuses_any();
-    (space.fitting_revisions, space.fitting_seconds) = fitting_history(&state).unwrap_or_default();
+    let lasting = sizes.lasting(&state);
+    (space.lasting_bytes, space.lasting_memory_bytes) = (lasting.size, lasting.memory);
+    history_fit::describe(&state, &sizes.space, state.cluster.following.is_primary(), &mut space);
 
     let mut part = pb::MemberPart {
         overview: Some(overview::overview(service, &Actor::Member)),
@@ -88,11 +90,7 @@ fn state_part(service: &MemberHandle) -> pb::MemberPart {
 /// compared as text, also between releases, so their notation must not change.
 fn common_settings(service: &MemberHandle) -> Vec<pb::Setting> {
     let config = &service.config;
-    let compaction = match config.sizes.space.retention {
-        None => "off".to_owned(),
-        Some(HistoryRetention::Period(period)) => format_duration(period),
-        Some(HistoryRetention::Revisions(count)) => format!("{count} revisions"),
-    };
+    let compaction = config.sizes.space.retention.map_or("off".to_owned(), retention_text);
     let quota = match config.sizes.quota_flag {
         None => "default".to_owned(),
         Some(u64::MAX) => "off".to_owned(),
@@ -146,6 +144,9 @@ fn security_settings(service: &MemberHandle) -> Vec<(&'static str, String)> {
 pub fn redact(part: &mut pb::MemberPart) {
     part.expiring_clients.clear();
     part.earliest_clients.clear();
+    if let Some(shortfall) = part.space.as_mut().and_then(|it| it.shortfall.as_mut()) {
+        (shortfall.prefix, shortfall.prefix_percent) = Default::default();
+    }
     if let Some(backup) = part.overview.as_mut().and_then(|it| it.backup.as_mut()) {
         (backup.url, backup.error) = Default::default();
     }

@@ -2,6 +2,7 @@
 
 pub mod cluster_health;
 pub mod cluster_status;
+mod history_fit;
 pub mod local_status;
 pub mod member_status;
 pub mod overview;
