@@ -10,7 +10,7 @@ use std::process::ExitCode;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use go_values::quote;
-use raft_kv_client::{Error, Get, KeyValue};
+use raft_kv_client::{Get, KeyValue, prefix_range};
 use serde_json::json;
 
 use crate::arguments::Global;
@@ -19,10 +19,9 @@ use crate::failure::Failure;
 use crate::import::FILE_BYTES_MAX;
 use crate::keys::bytes;
 use crate::moment::Moment;
-use crate::past;
+use crate::past_keys::{ArchiveFlags, ArchiveQuery, ArchivedKeys, PastKeys};
 use crate::progress::Progress;
 use crate::response::Format;
-use crate::retry::RETRY_TIMEOUT;
 use crate::session::Session;
 use crate::signals::Signals;
 use crate::stdio::print_error;
@@ -37,8 +36,9 @@ const BUFFER_BYTES: usize = 64 << 10;
   raft-kv export config/ --readable --output config.json
   raft-kv export config/ --at '10m ago' | gzip > config.json.gz
 
-All keys come from one revision. `raft-kv import` and the console read the file. It has no history,
-leases or users; `raft-kv snapshot save` keeps those.")]
+All keys come from one revision; with --at, from the backup archive if that revision is compacted.
+`raft-kv import` and the console read the file. It has no history, leases or users; `raft-kv
+snapshot save` keeps those.")]
 pub struct Export {
     /// Prefix of the keys; '' for all keys
     prefix: OsString,
@@ -51,17 +51,23 @@ pub struct Export {
     /// Write keys and values as text and without revisions, to edit them or keep them in git
     #[arg(long)]
     readable: bool,
+    #[command(flatten)]
+    archive: ArchiveFlags,
 }
 
-/// Runs the command.
-pub fn export(options: &Export, global: &Global) -> ExitCode {
+/// Runs the command. The caller supplies `read_archive`, because that needs the server's crates.
+pub fn export(
+    options: &Export,
+    global: &Global,
+    read_archive: impl AsyncFnOnce(ArchiveQuery) -> Result<ArchivedKeys, String>,
+) -> ExitCode {
     let done = crate::in_session(global, async |session| {
         if !matches!(session.format, Format::Simple | Format::Json) {
             return Err(Failure::feature("export writes only JSON; omit -w"));
         }
         let report = match options.output.as_deref().filter(|path| *path != Path::new("-")) {
-            Some(path) => options.save(session, path).await?,
-            None => options.write(session, |text| session.print(text)).await?,
+            Some(path) => options.save(session, read_archive, path).await?,
+            None => options.read(session, read_archive, |text| session.print(text)).await?,
         };
         print_error(report);
         Ok(())
@@ -71,14 +77,19 @@ pub fn export(options: &Export, global: &Global) -> ExitCode {
 
 impl Export {
     /// Replaces the file at `path` by a complete export, and returns the report.
-    async fn save(&self, session: &Session, path: &Path) -> Result<String, Failure> {
+    async fn save(
+        &self,
+        session: &Session,
+        read_archive: impl AsyncFnOnce(ArchiveQuery) -> Result<ArchivedKeys, String>,
+        path: &Path,
+    ) -> Result<String, Failure> {
         let failed =
             |error: io::Error| Failure::error(format!("cannot write {}: {error}", path.display()));
         let mut signals = Signals::catch()?;
         let part = whole_files::Part::file(path).map_err(failed)?;
         let output = |text: &str| part.as_file().write_all(text.as_bytes()).map_err(failed);
         let report = tokio::select! {
-            report = self.write(session, output) => report?,
+            report = self.read(session, read_archive, output) => report?,
             _ = signals.next() => {
                 return Err(Failure::interrupted("interrupted; nothing was saved"));
             }
@@ -88,33 +99,46 @@ impl Export {
     }
 
     /// Passes the export to `output` in pieces, and returns the report.
-    async fn write(
+    async fn read(
         &self,
         session: &Session,
+        read_archive: impl AsyncFnOnce(ArchiveQuery) -> Result<ArchivedKeys, String>,
         output: impl Fn(&str) -> Result<(), Failure>,
     ) -> Result<String, Failure> {
         let (client, prefix) = (session.client()?, bytes(self.prefix.clone()));
         // Later requests are retried for a long time; a wrong endpoint or user fails here at once.
         let now = client.get(Get::prefix(prefix.clone()).count_only()).await?;
-        let revision = match self.at {
-            Some(moment) => past::revision(&client, moment).await?,
-            None => now.header.unwrap_or_default().revision,
-        };
-        let mut pages =
-            client.pages(Get::prefix(prefix).revision(revision)).retry_for(RETRY_TIMEOUT);
+        let (range, revision) = (prefix_range(prefix), now.header.unwrap_or_default().revision);
+        let write = async |past: &mut PastKeys| self.write(past, &output).await;
+        match self.at {
+            None => write(&mut PastKeys::of_cluster(&client, range, revision)).await,
+            Some(at) => {
+                let report =
+                    self.archive.read((session, &client), (range, at), read_archive, write);
+                report.await.map_err(|failure| failure.suggest_time(at))
+            }
+        }
+    }
+
+    async fn write(
+        &self,
+        past: &mut PastKeys,
+        output: impl Fn(&str) -> Result<(), Failure>,
+    ) -> Result<String, Failure> {
+        let revision = past.revision;
         let (mut progress, mut keys, mut len) = (Progress::without_size("exporting"), 0, 0);
         let mut text = match self.readable {
             true => "{\n".to_owned(),
             false => format!("{{\"header\":{{\"revision\":\"{revision}\"}},\"kvs\":[\n"),
         };
-        while let Some(kv) = pages.next().await.map_err(|error| read_failure(error, revision))? {
+        while let Some(kv) = past.next().await.map_err(|it| read_failure(it, past, len > 0))? {
             text += if keys == 0 { "" } else { ",\n" };
             match self.readable {
                 true => push_readable(&mut text, &kv)?,
                 false => push_key(&mut text, &kv),
             }
             keys += 1;
-            progress.set(keys as u64, (keys + pages.remaining()) as u64);
+            progress.set(keys as u64, (keys + past.remaining()) as u64);
             if text.len() >= BUFFER_BYTES {
                 output(&text)?;
                 len += text.len();
@@ -135,13 +159,15 @@ impl Export {
     }
 }
 
-fn read_failure(error: Error, revision: i64) -> Failure {
-    if !error.is_compacted() {
-        return error.into();
+fn read_failure(failure: Failure, past: &mut PastKeys, has_output: bool) -> Failure {
+    if !past.is_compacted {
+        return failure;
     }
+    // The keys of the archive would repeat the output.
+    past.is_compacted = !has_output;
     Failure::error(format!(
-        "the export is incomplete, because revision {revision} has been compacted; export a later \
-         revision"
+        "the export is incomplete, because revision {} has been compacted; run the command again",
+        past.revision
     ))
 }
 

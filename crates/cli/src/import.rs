@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use bytes::Bytes;
-use raft_kv_client::{Client, Get};
+use raft_kv_client::Get;
 
 use crate::arguments::Global;
 use crate::bulk::{self, Space, Write, Writer};
@@ -87,13 +87,8 @@ pub fn import(options: &Import, global: &Global) -> ExitCode {
         if session.format != Format::Simple {
             return Err(Failure::feature("import prints only `-w simple`"));
         }
-        // A script with an unset variable passes such a prefix.
-        if options.prune && options.prefix().iter().all(|byte| *byte == b'/') {
-            return Err(Failure::arguments(format!(
-                "--prune refuses the prefix {}, because it would delete the keys of all \
-                 applications; name a folder such as /shop/config/",
-                go_values::quote(&options.prefix())
-            )));
+        if options.prune {
+            bulk::refuse_pruning_all(&options.prefix())?;
         }
         if !options.is_unattended() {
             bulk::require_terminal()?;
@@ -156,32 +151,33 @@ impl Import {
         let header = client.get(first).await?.header.unwrap_or_default();
         let plan = Plan::new(session, &client, self, file).await?;
         session.print(plan.describe())?;
-        let mut atomic = None;
-        if !plan.writes.is_empty() {
-            self.check_deletions(file, &plan)?;
-            let limits = Limits::read(&client).await;
-            if self.atomic {
-                atomic = Some(Atomic::new(&limits, self, &plan, header.revision)?);
-            } else {
-                limits.check_each(&plan.writes)?;
-            }
-            let space = Space::read(session, &client, header.cluster_id, &plan.writes).await;
-            self.check_space(&space, &plan)?;
-            bulk::check_prefix_quotas(&client, &plan.writes).await?;
+        if plan.writes.is_empty() {
+            return self.end_unchanged(session, &plan);
         }
-        if plan.writes.is_empty() || self.dry_run {
-            session.print("Nothing was changed.\n")?;
-            return if self.exit_code && plan.has_drift() {
-                Err(Failure::unmet(""))
-            } else {
-                Ok(())
-            };
+        self.check_deletions(file, &plan)?;
+        let limits = Limits::read(&client).await;
+        let atomic = match self.atomic {
+            true => Some(Atomic::new(&limits, self, &plan, header.revision)?),
+            false => limits.check_each(&plan.writes).map(|()| None)?,
+        };
+        let space = Space::read(session, &client, header.cluster_id, &plan.writes).await;
+        self.check_space(&space, &plan)?;
+        bulk::check_prefix_quotas(&client, &plan.writes).await?;
+        if self.dry_run {
+            return self.end_unchanged(session, &plan);
         }
-        self.confirm(&plan)?;
+        if !self.yes {
+            bulk::confirm(&plan.writes, "")?;
+        }
         match atomic {
-            Some(atomic) => atomic.apply(session, &client, self, file).await,
-            None => write(session, &client, &plan.writes).await,
+            Some(atomic) => atomic.apply(session, (&client, &space), self, file).await,
+            None => write(session, Writer::new(&client, &space, false), &plan.writes).await,
         }
+    }
+
+    fn end_unchanged(&self, session: &Session, plan: &Plan<'_>) -> Result<(), Failure> {
+        session.print("Nothing was changed.\n")?;
+        if self.exit_code && plan.has_drift() { Err(Failure::unmet("")) } else { Ok(()) }
     }
 
     /// Refuses deletions that look like a mistake, unless the user is going to confirm them.
@@ -207,30 +203,20 @@ impl Import {
             true => bulk::needed_bytes_at_once(plan.writes.iter().chain(&plan.rewrites)),
             false => bulk::needed_bytes(&plan.writes, false),
         };
-        let Some(cause) = space.shortage(needed) else { return Ok(()) };
+        let shortage = space
+            .shortage(needed)
+            .or_else(|| space.shortage_at_once(needed).filter(|_| self.atomic));
+        let Some(cause) = shortage else { return Ok(()) };
         Err(Failure::error(format!(
-            "{cause}; compact the history, or restart the members with --quota-backend-bytes={}. \
-             Nothing was changed",
+            "{cause}; {}, or restart the members with --quota-backend-bytes={}. Nothing was changed",
+            if space.will_compact() { "delete other keys" } else { "compact the history" },
             space.sufficient_quota(needed)
         )))
     }
-
-    fn confirm(&self, plan: &Plan<'_>) -> Result<(), Failure> {
-        match plan.counts() {
-            _ if self.yes => Ok(()),
-            (written, 0) => bulk::confirm(written),
-            (written, deleted) => bulk::confirmation::ask(&format!(
-                "Write {} and delete {}?",
-                bulk::count(written),
-                bulk::count(deleted)
-            )),
-        }
-    }
 }
 
-async fn write(session: &Session, client: &Client, writes: &[Write]) -> Result<(), Failure> {
+async fn write(session: &Session, mut writer: Writer<'_>, writes: &[Write]) -> Result<(), Failure> {
     let mut signals = Signals::catch()?;
-    let mut writer = Writer::new(client, false);
     let result = tokio::select! {
         result = writer.write(writes) => result.map_err(Failure::from),
         _ = signals.next() => Err(Failure::interrupted("interrupted")),

@@ -63,6 +63,7 @@ mod observers;
 mod output;
 mod password;
 mod past;
+mod past_keys;
 mod progress;
 mod protobuf;
 mod reload;
@@ -105,6 +106,7 @@ pub use import::{Import, import};
 pub use member_status::lag_in_words;
 pub use moment::{Moment, local_time, parse_time};
 use observers::Shared;
+pub use past_keys::{ArchiveQuery, ArchivedKeys};
 pub use progress::Progress;
 use session::Session;
 pub use sharing::quota;
@@ -114,7 +116,7 @@ pub use spelling::{full_command_name, normalize};
 pub use status::status;
 pub use stdio::{exit_with_usage, print, print_error};
 pub use table::size as format_size;
-pub use undelete::{ArchiveQuery, ArchivedKeys, Undelete, undelete};
+pub use undelete::{Undelete, undelete};
 pub use upgrade::{UpgradeCommand, upgrade};
 
 /// Runs one command to its end and returns the exit code that etcdctl would have.

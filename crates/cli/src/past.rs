@@ -98,8 +98,8 @@ pub(crate) async fn get(
     match client.get(request.revision(revision)).await {
         Err(error) if error.is_compacted() => Err(Failure::error(format!(
             "revision {revision} has been compacted. If the cluster has a backup archive, `raft-kv \
-             undelete PREFIX --at {revision} --dry-run` compares that revision with the current \
-             keys, and `raft-kv backup restore --to-revision {revision}` restores it into a new \
+             export PREFIX --at {revision}` prints the keys of that revision, `raft-kv undelete \
+             PREFIX --at {revision} --dry-run` compares them with the current keys, and `raft-kv backup restore --to-revision {revision}` restores it into a new \
              data directory"
         ))),
         result => Ok(result?),

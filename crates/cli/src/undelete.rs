@@ -8,25 +8,22 @@ mod space;
 mod summary;
 
 use std::ffi::OsString;
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use bytes::Bytes;
-use raft_kv_client::{Client, Get, KeyValue, Pages, prefix_range};
+use raft_kv_client::{Client, Get, prefix_range};
 
 use crate::arguments::Global;
-use crate::backup_status::leader_status;
 use crate::bulk::{self, Space, Writer};
 use crate::failure::Failure;
 use crate::keys::bytes;
 use crate::moment::Moment;
-use crate::past::{Resolved, resolve};
+use crate::past_keys::{ArchiveFlags, ArchiveQuery, ArchivedKeys};
 use crate::response::Format;
-use crate::retry::RETRY_TIMEOUT;
 use crate::session::Session;
 use crate::signals::Signals;
 use crate::stdio::print_error;
-use plan::{PastKeys, Plan};
+use plan::Plan;
 
 /// The arguments of `raft-kv undelete`.
 #[derive(Debug, clap::Args)]
@@ -34,11 +31,12 @@ use plan::{PastKeys, Plan};
   raft-kv undelete config/ --at '10m ago' --dry-run
   raft-kv undelete config/ --at 14:03               recreate the keys that are missing
   raft-kv undelete config/ --at 4711 --overwrite    also replace the values that differ
+  raft-kv undelete shop/ --at 14:03 --prune         return the prefix to that time
 
-The keys come from the cluster's history or, if that is compacted, from the backup archive. No key
-is deleted, and a key that another client writes meanwhile keeps that value. The keys are written
-in many transactions; after an interruption, run the command again with the same revision. Nothing
-is written if the keys do not fit into the quota.")]
+The keys come from the cluster's history or, if that is compacted, from the backup archive. Only
+--prune deletes keys, and a key that another client writes meanwhile keeps that value. The keys are
+written in many transactions; after an interruption, run the command again with the same revision.
+Nothing is written if the keys do not fit into the quota.")]
 pub struct Undelete {
     /// Prefix of the keys; '' for all keys
     prefix: OsString,
@@ -48,6 +46,9 @@ pub struct Undelete {
     /// Also replace current values that differ
     #[arg(long)]
     overwrite: bool,
+    /// Also delete the keys that were created later; implies --overwrite, but leased keys stay as they are
+    #[arg(long)]
+    prune: bool,
     /// Restore keys whose lease no longer exists, without a lease; they then never expire
     #[arg(long)]
     detach_expired_leases: bool,
@@ -60,39 +61,8 @@ pub struct Undelete {
     /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
-    /// Archive to read if the history is compacted [default: $ETCD_BACKUP_URL, $RAFTKV_BACKUP_URL or the leader's]
-    #[arg(long, value_name = "URL", env = "ETCD_BACKUP_URL", hide_env = true)]
-    backup_url: Option<String>,
-    /// File with the key of an encrypted archive [default: $ETCD_BACKUP_KEY_FILE or $RAFTKV_BACKUP_KEY_FILE]
-    #[arg(long, value_name = "FILE", env = "ETCD_BACKUP_KEY_FILE", hide_env = true)]
-    backup_key_file: Option<OsString>,
-    /// Read this history of the archive, and not the cluster's own history (see `backup list`)
-    #[arg(long, value_name = "NAME")]
-    history: Option<String>,
-}
-
-/// The keys that `undelete` needs from an archive.
-pub struct ArchiveQuery {
-    /// The archive.
-    pub url: String,
-    /// The file with the archive's key, if it is encrypted.
-    pub key_file: Option<PathBuf>,
-    /// The name of the archive history.
-    pub history: String,
-    /// The point in that history.
-    pub at: Moment,
-    /// The first key and the end of the range, as in a range request.
-    pub range: (Bytes, Bytes),
-}
-
-/// The result of an [`ArchiveQuery`].
-pub struct ArchivedKeys {
-    /// The revision that was read.
-    pub revision: i64,
-    /// The Unix time of that state.
-    pub second: u64,
-    /// The keys, in ascending order. Each value is read when its key is taken.
-    pub kvs: Box<dyn ExactSizeIterator<Item = Result<KeyValue, String>>>,
+    #[command(flatten)]
+    archive: ArchiveFlags,
 }
 
 /// Runs the command. The caller supplies `read_archive`, because that needs the server's crates.
@@ -105,6 +75,9 @@ pub fn undelete(
         if session.format != Format::Simple {
             return Err(Failure::feature("undelete prints only `-w simple`"));
         }
+        if options.prune {
+            bulk::refuse_pruning_all(options.prefix.as_encoded_bytes())?;
+        }
         if !(options.dry_run || options.yes) {
             bulk::require_terminal()?;
         }
@@ -112,23 +85,34 @@ pub fn undelete(
         // Later requests are retried for a long time; a wrong endpoint or user fails here at once.
         let read = client.get(Get::prefix(bytes(options.prefix.clone())).count_only()).await?;
         let cluster_id = read.header.unwrap_or_default().cluster_id;
-        let plan = options.plan(session, &client, read_archive).await;
+        let compare = async |past: &mut _| Plan::new(&client, options, past).await;
+        let wanted = (options.range(), options.at);
+        let plan = options.archive.read((session, &client), wanted, read_archive, compare).await;
         let plan = plan.map_err(|failure| failure.suggest_time(options.at))?;
         summary::print_state(&client, &plan).await;
         session.print(plan.describe(options))?;
         if plan.writes.is_empty() {
             summary::print_hint(&client, options, &plan).await;
-        } else {
-            space::check(&Space::read(session, &client, cluster_id, &plan.writes).await, &plan)?;
-            bulk::check_prefix_quotas(&client, &plan.writes).await?;
+            return session.print("Nothing was changed.\n");
         }
-        if plan.writes.is_empty() || options.dry_run {
+        if plan.past_keys == 0 && (options.dry_run || options.yes) {
+            return Err(Failure::error(
+                "the prefix had no keys then, so --prune would empty it; check --at, or omit --yes \
+                 and --dry-run to confirm. Nothing was changed",
+            ));
+        }
+        let space = Space::read(session, &client, cluster_id, &plan.writes).await;
+        space::check(&space, &plan)?;
+        bulk::check_prefix_quotas(&client, &plan.writes).await?;
+        let loses_history = space::warn_of_lost_history(session, &client, &space, &plan).await;
+        if options.dry_run {
             return session.print("Nothing was changed.\n");
         }
         if !options.yes {
-            bulk::confirm(plan.writes.len())?;
+            let and = if loses_history { ", and lose the oldest history" } else { "" };
+            bulk::confirm(&plan.writes, and)?;
         }
-        options.write(session, &client, cluster_id, &plan).await
+        options.write(session, &client, (&space, cluster_id), &plan).await
     });
     done.map_or_else(Failure::report, |()| ExitCode::SUCCESS)
 }
@@ -138,112 +122,19 @@ impl Undelete {
         prefix_range(bytes(self.prefix.clone()))
     }
 
-    /// Compares the current keys with those of the history, or else with those of the archive.
-    async fn plan(
-        &self,
-        session: &Session,
-        client: &Client,
-        read_archive: impl AsyncFnOnce(ArchiveQuery) -> Result<ArchivedKeys, String>,
-    ) -> Result<Plan, Failure> {
-        let at = if self.history.is_some() {
-            // The cluster's own history may have other contents at the same revision.
-            self.at
-        } else {
-            let resolved = resolve(client, self.at).await?;
-            let second = match (self.at, &resolved) {
-                (Moment::Time(second), Resolved::Revision(_)) => Some(second),
-                _ => None,
-            };
-            match resolved {
-                Resolved::Earlier(_) if self.archive(session, client).await.is_ok() => self.at,
-                Resolved::Revision(revision) | Resolved::Earlier(revision) => {
-                    let past = &mut PastKeys::Cluster(Box::new(self.pages(client, revision)));
-                    match Plan::new(client, self, revision, past).await {
-                        Err(error) if error.is_compacted() => print_error(format_args!(
-                            "Revision {revision} has been compacted; looking for it in the archive."
-                        )),
-                        plan => {
-                            let mut plan = plan?;
-                            plan.second = second;
-                            return Ok(plan);
-                        }
-                    }
-                    Moment::Revision(revision)
-                }
-                Resolved::Unknown(reason) => {
-                    print_error(format_args!("Looking in the archive: {reason}."));
-                    self.at
-                }
-            }
-        };
-        let (url, history) = self.archive(session, client).await?;
-        let key_file = crate::or_variable(self.backup_key_file.as_ref(), crate::BACKUP_KEY_FILE)
-            .map(PathBuf::from);
-        let query = ArchiveQuery { url, key_file, history, at, range: self.range() };
-        let ArchivedKeys { revision, second, kvs } =
-            read_archive(query).await.map_err(Failure::error)?;
-        let mut past = PastKeys::Archive(kvs, None);
-        let mut plan = Plan::new(client, self, revision, &mut past).await?;
-        if let PastKeys::Archive(_, Some(error)) = past {
-            return Err(Failure::error(format!("{error}. Nothing was changed")));
-        }
-        (plan.second, plan.is_from_archive) = (Some(second), true);
-        Ok(plan)
-    }
-
-    /// Reads the prefix at a revision. With 0, each page is read at the revision that is current.
-    fn pages(&self, client: &Client, revision: i64) -> Pages {
-        let (start, end) = self.range();
-        client.pages(Get::range(start, end).revision(revision)).unpinned().retry_for(RETRY_TIMEOUT)
-    }
-
-    /// Returns the archive's URL and the archive history. The leader supplies those that no flag names.
-    async fn archive(
-        &self,
-        session: &Session,
-        client: &Client,
-    ) -> Result<(String, String), Failure> {
-        let given = crate::or_variable(self.backup_url.as_ref(), crate::BACKUP_URL)
-            .map(|it| it.to_string_lossy().into_owned());
-        if let (Some(url), Some(history)) = (&given, &self.history) {
-            return Ok((url.clone(), history.clone()));
-        }
-        let (url, own, cause) = match leader_status(session).await {
-            Ok(status) if status.url.is_empty() => {
-                (given, None, "the leader has no --backup-url".to_owned())
-            }
-            Ok(status) => (
-                given.or(Some(status.url)),
-                Some(status.history),
-                "the leader has not opened its archive yet".to_owned(),
-            ),
-            Err(failure) => {
-                (given, history_in_overview(session, client).await, failure.message().to_owned())
-            }
-        };
-        match (url, self.history.clone().or(own.filter(|name| !name.is_empty()))) {
-            (Some(url), Some(history)) => Ok((url, history)),
-            // The cluster id cannot choose the history: clusters with equal flags have equal ids.
-            (Some(_), None) => Err(Failure::error(format!(
-                "no history of the archive is known to be this cluster's ({cause}); choose one \
-                 from `raft-kv backup list` with --history. Nothing was changed"
-            ))),
-            (None, _) => Err(Failure::error(format!(
-                "no archive is known ({cause}); name one with --backup-url, or choose a later \
-                 --at. Nothing was changed"
-            ))),
-        }
+    fn overwrites(&self) -> bool {
+        self.overwrite || self.prune
     }
 
     async fn write(
         &self,
         session: &Session,
         client: &Client,
-        cluster_id: u64,
+        (space, cluster_id): (&Space, u64),
         plan: &Plan,
     ) -> Result<(), Failure> {
         let mut signals = Signals::catch()?;
-        let mut writer = Writer::new(client, self.detach_expired_leases);
+        let mut writer = Writer::new(client, space, self.detach_expired_leases);
         let result = tokio::select! {
             result = writer.write(&plan.writes) => match result {
                 Err(error) if error.is_no_space() => {
@@ -267,12 +158,4 @@ impl Undelete {
         }
         result.and_then(|()| writer.check_none_refused())
     }
-}
-
-/// Returns the leader's archive history from its overview, which needs no role `root`.
-async fn history_in_overview(session: &Session, client: &Client) -> Option<String> {
-    let leader = client.overview().await.ok()?.leader;
-    let all = bulk::call_each(session, client, |it| async move { it.overview().await }).await;
-    let mut statuses = all.into_iter().filter_map(|overview| overview.backup);
-    statuses.find(|status| status.member_id == leader).map(|status| status.history)
 }

@@ -67,7 +67,7 @@ pub fn run(command: Command, global: &Global) -> ExitCode {
     finish(done)
 }
 
-/// Reads the keys that `undelete` needs from an archive.
+/// Reads the keys that `undelete` or `export` needs from an archive.
 ///
 /// # Errors
 /// The cause, and what to do.

@@ -191,7 +191,7 @@ impl Program {
             Command::Hashkv(options) => snapshots::hash_kv(&options, &global),
             Command::Backup(command) => backup::run(command, &global),
             Command::Undelete(options) => cli::undelete(&options, &global, backup::read_archive),
-            Command::Export(options) => cli::export(&options, &global),
+            Command::Export(options) => cli::export(&options, &global, backup::read_archive),
             Command::Import(options) => cli::import(&options, &global),
             Command::Quota(command) => cli::quota(command, &global),
             Command::Follow(command) => cli::follow(command, &global),

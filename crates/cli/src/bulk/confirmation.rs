@@ -2,7 +2,7 @@
 
 use std::io::{IsTerminal as _, stdin};
 
-use super::count;
+use super::{Write, count};
 use crate::failure::Failure;
 use crate::stdio::print_prompt;
 
@@ -17,9 +17,24 @@ pub(crate) fn require_terminal() -> Result<(), Failure> {
     ))
 }
 
-/// Fails unless the user agrees.
-pub(crate) fn confirm(keys: usize) -> Result<(), Failure> {
-    ask(&format!("Write {}?", count(keys)))
+/// Fails if `--prune` would cover all keys. A script with an unset variable passes such a prefix.
+pub(crate) fn refuse_pruning_all(prefix: &[u8]) -> Result<(), Failure> {
+    if prefix.iter().any(|byte| *byte != b'/') {
+        return Ok(());
+    }
+    Err(Failure::arguments(format!(
+        "--prune refuses the prefix {}, because it would delete the keys of all applications; name \
+         a folder such as /shop/config/",
+        go_values::quote(prefix)
+    )))
+}
+
+/// Fails unless the user agrees to the writes, and to the consequence that ends the question.
+pub(crate) fn confirm(writes: &[Write], consequence: &str) -> Result<(), Failure> {
+    let deleted = writes.iter().filter(|write| write.value.is_none()).count();
+    let deletions =
+        if deleted > 0 { format!(" and delete {}", count(deleted)) } else { String::new() };
+    ask(&format!("Write {}{deletions}{consequence}?", count(writes.len() - deleted)))
 }
 
 /// Fails unless the user answers a question with yes.

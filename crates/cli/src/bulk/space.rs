@@ -1,12 +1,17 @@
 //! Predicts whether writes fit into the quota of the store, and into those of prefixes.
 
+use std::time::{Duration, Instant};
+
 use proto::sharing::StoreLimits;
-use raft_kv_client::Client;
+use proto::texts;
+use raft_kv_client::{Client, Error};
 
 use super::members::call_each;
 use super::writer::{BATCH_KEYS_MAX, Write};
 use crate::failure::Failure;
+use crate::retry::RETRY_TIMEOUT;
 use crate::session::Session;
+use crate::stdio::print_error;
 use crate::table::size;
 
 /// The bytes of `dbSize` beside keys and values, for each version and for each key.
@@ -16,6 +21,7 @@ const KEY_OVERHEAD_BYTES: usize = 20;
 const LONG_VALUE_OVERHEAD_BYTES: usize = 16;
 /// The bytes that must be free for each put of a request, beside its key and value.
 const PUT_QUOTA_BYTES: usize = 256;
+const SPACE_PAUSE: Duration = Duration::from_millis(250);
 
 /// The space of a cluster, as far as its members report it.
 pub(crate) struct Space {
@@ -23,6 +29,27 @@ pub(crate) struct Space {
     /// The smallest quota of any member. etcd before 3.6 does not report it.
     quota_bytes: Option<i64>,
     has_alarm: bool,
+    /// `None` unless the leader makes space by discarding history.
+    compacted: Option<Compacted>,
+}
+
+/// The space of a cluster that discards history.
+#[derive(Clone, Copy)]
+struct Compacted {
+    /// The size without the history: now, and at its highest during the writes.
+    live_bytes: i64,
+    peak_bytes: i64,
+    /// The quota at that peak.
+    quota_bytes: i64,
+    /// The size into which the history is fitted.
+    fitted_bytes: i64,
+}
+
+/// Waits out the refusals that end once the newest history may be discarded.
+pub(crate) struct SpaceWait {
+    will_compact: bool,
+    /// The first refusal since the last write.
+    since: Option<Instant>,
 }
 
 impl Space {
@@ -43,26 +70,66 @@ impl Space {
                 member.status().await?.header.is_some_and(|it| it.cluster_id == cluster_id);
             Ok(member.store_limits().await?.filter(|_| is_ours))
         };
-        let limits = call_each(session, client, limits).await.into_iter().flatten();
+        let limits = Vec::from_iter(call_each(session, client, limits).await.into_iter().flatten());
         let reported = all.iter().map(|it| it.db_size_quota).filter(|bytes| *bytes > 0).min();
+        let quotas = limits.iter().map(|it| quota_after(*it, used_bytes, writes));
+        let compacted = limits.iter().map(|it| Compacted::of(*it, used_bytes, writes));
+        let compacted = compacted.collect::<Option<Vec<_>>>().unwrap_or_default();
         Space {
             used_bytes,
-            quota_bytes: limits.map(|it| quota_after(it, used_bytes, writes)).min().or(reported),
+            quota_bytes: quotas.min().or(reported),
             has_alarm: newest.is_some_and(|it| it.errors.iter().any(|it| it.contains("NOSPACE"))),
+            compacted: compacted.into_iter().reduce(|one, other| Compacted {
+                fitted_bytes: one.fitted_bytes.min(other.fitted_bytes),
+                ..if one.quota_bytes <= other.quota_bytes { one } else { other }
+            }),
         }
     }
 
-    /// Returns the reason why writes of `needed` bytes would be refused, if there is one.
+    /// Returns the reason why writes of `needed` bytes would be refused for good, if there is one.
     pub(crate) fn shortage(&self, needed: i64) -> Option<String> {
-        match self.quota_bytes {
-            Some(quota) if self.used_bytes.saturating_add(needed) >= quota => Some(format!(
+        let quota = self.quota_bytes.unwrap_or(i64::MAX);
+        let is_short = self.used_bytes.saturating_add(needed) >= quota;
+        match self.compacted {
+            _ if !is_short && !self.has_alarm => None,
+            // NOSPACE is certain to end only within nine tenths.
+            Some(Compacted { live_bytes, peak_bytes, quota_bytes, .. }) => (peak_bytes
+                > nine_tenths(quota_bytes))
+            .then(|| {
+                format!(
+                    "the keys need {}, but the live keys leave only {} below nine tenths of the \
+                         quota of {}",
+                    size(peak_bytes - live_bytes),
+                    size((nine_tenths(quota_bytes) - live_bytes).max(0)),
+                    size(quota_bytes)
+                )
+            }),
+            None if is_short => Some(format!(
                 "the keys need {}, but only {} of the quota of {} are free",
                 size(needed),
                 size(quota.saturating_sub(self.used_bytes)),
                 size(quota)
             )),
-            _ => self.has_alarm.then(|| "the alarm NOSPACE is active".to_owned()),
+            None => Some("the alarm NOSPACE is active".to_owned()),
         }
+    }
+
+    /// Returns the reason why one request of `needed` bytes would not fit beside the live keys.
+    pub(crate) fn shortage_at_once(&self, needed: i64) -> Option<String> {
+        let compacted = self.compacted?;
+        let (used_bytes, quota_bytes) = (compacted.live_bytes, Some(compacted.quota_bytes));
+        Space { used_bytes, quota_bytes, has_alarm: false, compacted: None }.shortage(needed)
+    }
+
+    /// Returns whether the leader makes space by itself.
+    pub(crate) fn will_compact(&self) -> bool {
+        self.compacted.is_some()
+    }
+
+    /// Returns whether writes of `needed` bytes make it discard history.
+    pub(crate) fn discards_history(&self, needed: i64) -> bool {
+        let used = self.used_bytes.saturating_add(needed);
+        self.compacted.is_some_and(|it| used > nine_tenths(it.fitted_bytes))
     }
 
     /// Returns a quota, in bytes, with space for `needed` more bytes.
@@ -73,15 +140,85 @@ impl Space {
     }
 }
 
-/// Returns the quota of a store after some writes. It grows with the share of long values, which need
-/// not be in memory.
+impl Compacted {
+    fn of(limits: StoreLimits, used_bytes: i64, writes: &[Write]) -> Option<Compacted> {
+        let live_bytes = i64::try_from(limits.live_size).ok().filter(|bytes| *bytes > 0)?;
+        let mut now = [live_bytes, limits.live_memory.cast_signed()];
+        let mut peak = now;
+        for write in writes {
+            let [new, old] = [write.new_bytes(), write.seen_bytes].map(|bytes| {
+                let Some(value) = bytes.checked_sub(write.key.len()) else { return [0; 2] };
+                let size = bytes + VERSION_OVERHEAD_BYTES + KEY_OVERHEAD_BYTES;
+                [size, size - on_disk(limits, value)].map(|it| it as i64)
+            });
+            now = [0, 1].map(|it| now[it].saturating_add(new[it] - old[it]));
+            peak = [0, 1].map(|it| peak[it].max(now[it]));
+        }
+        let mut fitted = limits;
+        fitted.size_max = limits.fitted_size_max;
+        Some(Compacted {
+            live_bytes,
+            peak_bytes: peak[0],
+            quota_bytes: quota_of(limits, peak.map(|it| it.max(0) as u128)),
+            fitted_bytes: quota_after(fitted, used_bytes, writes),
+        })
+    }
+}
+
+impl SpaceWait {
+    pub(crate) fn new(space: &Space) -> SpaceWait {
+        SpaceWait { will_compact: space.will_compact(), since: None }
+    }
+
+    /// Pauses and returns true if a write that has failed with this error may succeed later.
+    pub(crate) async fn pause_after(&mut self, error: &Error) -> bool {
+        if !(error.is_no_space() && self.will_compact
+            || error.message().starts_with(texts::PREFIX_CROWDS))
+        {
+            return false;
+        }
+        let since = self.since.get_or_insert_with(|| {
+            print_error(
+                "The store is nearly full; waiting until the leader has discarded history.",
+            );
+            Instant::now()
+        });
+        let has_time = since.elapsed() < RETRY_TIMEOUT;
+        tokio::time::sleep(SPACE_PAUSE).await;
+        has_time
+    }
+
+    /// Notes that a write has succeeded.
+    pub(crate) fn end(&mut self) {
+        self.since = None;
+    }
+}
+
+fn nine_tenths(bytes: i64) -> i64 {
+    bytes / 10 * 9
+}
+
+/// Returns the bytes of a value of this length that need not be in memory.
+fn on_disk(limits: StoreLimits, len: usize) -> usize {
+    if len as u64 >= limits.separate_min {
+        len.saturating_sub(LONG_VALUE_OVERHEAD_BYTES)
+    } else {
+        0
+    }
+}
+
+/// Returns the quota of a store after some writes. It grows with the share of long values.
 fn quota_after(limits: StoreLimits, used_bytes: i64, writes: &[Write]) -> i64 {
     let needed = needed_bytes(writes, false) as u128;
-    let lens = writes.iter().filter_map(|it| it.value.as_ref()).map(|value| value.len());
-    let long = lens.filter(|len| *len as u64 >= limits.separate_min);
-    let on_disk: u128 = long.map(|len| len.saturating_sub(LONG_VALUE_OVERHEAD_BYTES) as u128).sum();
-    let (size, memory) =
-        (used_bytes.max(0) as u128 + needed, u128::from(limits.memory) + needed - on_disk);
+    let values = writes.iter().filter_map(|it| it.value.as_ref());
+    let on_disk: u128 = values.map(|value| on_disk(limits, value.len()) as u128).sum();
+    quota_of(
+        limits,
+        [used_bytes.max(0) as u128 + needed, u128::from(limits.memory) + needed - on_disk],
+    )
+}
+
+fn quota_of(limits: StoreLimits, [size, memory]: [u128; 2]) -> i64 {
     let of_memory = u128::from(limits.memory_max).saturating_mul(size.max(memory)) / memory.max(1);
     i64::try_from(of_memory.min(limits.size_max.into())).unwrap_or(i64::MAX)
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use raft_kv_client::{Client, Code, Compare, Comparison, Delete, Error, Op, Put, Txn, TxnResults};
 
-use super::{Group, count, count_changes};
+use super::{Group, Space, SpaceWait, count, count_changes};
 use crate::failure::Failure;
 use crate::progress::Progress;
 use crate::retry::{TooBig, retry};
@@ -58,6 +58,7 @@ impl Write {
 /// The state and the results of the writes.
 pub(crate) struct Writer<'a> {
     client: &'a Client,
+    space: SpaceWait,
     detaches_expired_leases: bool,
     /// The limits of a batch, which are lowered when the server has lower ones.
     keys_max: usize,
@@ -86,9 +87,10 @@ enum Refusal {
 }
 
 impl<'a> Writer<'a> {
-    pub(crate) fn new(client: &'a Client, detaches_expired_leases: bool) -> Self {
+    pub(crate) fn new(client: &'a Client, space: &Space, detaches_expired_leases: bool) -> Self {
         Writer {
             client,
+            space: SpaceWait::new(space),
             detaches_expired_leases,
             keys_max: BATCH_KEYS_MAX,
             bytes_max: BATCH_BYTES_MAX,
@@ -108,12 +110,17 @@ impl<'a> Writer<'a> {
         while !writes.is_empty() {
             let (batch, rest) = writes.split_at(self.batch_len(writes, keys_max));
             if let Err(error) = self.send(batch).await {
-                let refusal = Refusal::of(&error, batch).ok_or_else(|| error.clone())?;
-                if !self.on_refusal(refusal, &error, batch) {
+                let is_done = match Refusal::of(&error, batch) {
+                    Some(refusal) => self.on_refusal(refusal, &error, batch),
+                    None if self.space.pause_after(&error).await => false,
+                    None => return Err(error),
+                };
+                if !is_done {
                     keys_max = batch.len().div_ceil(2);
                     continue;
                 }
             }
+            self.space.end();
             (writes, keys_max, done) =
                 (rest, 2 * batch.len().max(keys_max / 2), done + size(batch));
             progress.set(done as u64, total as u64);

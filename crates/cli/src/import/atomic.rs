@@ -13,7 +13,7 @@ use super::Import;
 use super::key_file::KeyFile;
 use super::limits::{Limits, request_bytes};
 use super::plan::Plan;
-use crate::bulk::count_changes;
+use crate::bulk::{Space, SpaceWait, count_changes};
 use crate::failure::Failure;
 use crate::retry::{TooBig, retry};
 use crate::session::Session;
@@ -75,13 +75,13 @@ impl Atomic {
     pub(super) async fn apply(
         &self,
         session: &Session,
-        client: &Client,
+        (client, space): (&Client, &Space),
         options: &Import,
         file: &KeyFile,
     ) -> Result<(), Failure> {
         let mut signals = Signals::catch()?;
         let report = tokio::select! {
-            report = self.resolve(session, client, options, file) => report?,
+            report = self.resolve(session, (client, space), options, file) => report?,
             _ = signals.next() => return Err(Failure::interrupted(unknown("interrupted"))),
         };
         session.print(report)
@@ -91,7 +91,7 @@ impl Atomic {
     async fn resolve(
         &self,
         session: &Session,
-        client: &Client,
+        (client, space): (&Client, &Space),
         options: &Import,
         file: &KeyFile,
     ) -> Result<String, Failure> {
@@ -105,7 +105,13 @@ impl Atomic {
                 }
             })
         };
-        let result = retry(|_| attempt()).await;
+        let mut wait = SpaceWait::new(space);
+        let result = loop {
+            match retry(|_| attempt()).await {
+                Err(error) if wait.pause_after(&error).await => {}
+                result => break result,
+            }
+        };
         let prefix = quote(&options.prefix());
         match (result, may_be_applied.get()) {
             (Ok(response), _) if response.succeeded => Ok(format!(

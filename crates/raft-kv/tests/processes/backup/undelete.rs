@@ -77,7 +77,63 @@ fn compacted_keys_return_from_the_leaders_archive() {
         until_archived(&cluster, revision, "").await;
         let read = client(&cluster, &format!("undelete key --at={revision} --dry-run")).await;
         assert_prints(&read, true, &[&format!("Read revision {revision} of the history")]);
+        let exported = client(&cluster, &format!("export key --at={revision} --readable")).await;
+        assert_prints(&exported, true, &["Exported 303 keys", "\"key/changed\": \"old\""]);
         assert_undeletes(&cluster, revision).await;
+    });
+}
+
+#[test]
+fn prune_returns_one_prefix_to_its_past_and_spares_leased_keys() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        grant(&connect(&cluster.members[0]), 7).await;
+        let mut revision = 0;
+        for key in ["b-changed", "d-deleted", "f-leader", "h-same"] {
+            revision = put(&cluster, &format!("app/{key} old")).await;
+        }
+        for words in ["a-new new", "b-changed new", "c-new new", "z-new new"] {
+            put(&cluster, &format!("app/{words}")).await;
+        }
+        for words in ["app/f-leader new --lease=7", "app/g-session new --lease=7", "other/key new"]
+        {
+            put(&cluster, words).await;
+        }
+        stdout(client(&cluster, "del app/d-deleted").await);
+        // The deletions make space for the recreated key.
+        stdout(client(&cluster, "quota set app/ --keys=5").await);
+        let prune =
+            async |words: &str| client(&cluster, &format!("undelete --prune {words}")).await;
+        assert_prints(&prune("/ --at=2 -y").await, false, &["keys of all applications"]);
+        assert_prints(&prune("app/ --at=1 -y").await, false, &["would empty it"]);
+        let plan =
+            ["3 keys created later, to be deleted", "2 keys with a lease", "Nothing was changed"];
+        assert_prints(&prune(&format!("app/ --at={revision} --dry-run")).await, true, &plan);
+        let pruned = prune(&format!("app/ --at={revision} -y")).await;
+        assert_prints(&pruned, true, &["Restored 2 keys and deleted 3 keys."]);
+        assert_eq!(
+            stdout(client(&cluster, "get --from-key a").await).replace('\n', " ").trim_end(),
+            "app/b-changed old app/d-deleted old app/f-leader new app/g-session new app/h-same old \
+             other/key new"
+        );
+    });
+}
+
+#[test]
+fn keys_that_fit_only_without_the_history_return_after_a_question_and_a_wait() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &["--quota-backend-bytes=4000000"]).await;
+        stdout(client(&cluster, "quota set key --keys=600").await);
+        load(&connect(&cluster.members[0]), 600, 4096, 0).await;
+        let revision = put(&cluster, "other 1").await;
+        stdout(client(&cluster, "del --prefix key").await);
+        let mut command = raft_kv(&format!("undelete key --at={revision}"));
+        let mut terminal = Terminal::run(command.endpoints(&cluster.endpoints()));
+        terminal.wait_for("Other deleted keys are then gone");
+        terminal.wait_for("Write 600 keys, and lose the oldest history?");
+        terminal.type_keys("y\n");
+        terminal.wait_for("Restored 600 keys.");
+        assert!(terminal.wait().success());
     });
 }
 
@@ -120,7 +176,8 @@ async fn restart_with(cluster: &mut Cluster, flag: &str) {
 async fn follow_advice(cluster: &mut Cluster, advice: &str, revision: i64, keys: usize) {
     let flag = advice.split(' ').find(|word| word.starts_with("--quota-backend-bytes=")).unwrap();
     restart_with(cluster, flag).await;
-    stdout(client(cluster, "alarm disarm").await);
+    let connection = connect(&cluster.members[0]);
+    until("the alarm ends", async || store::alarms(&connection).await.is_empty()).await;
     let words = format!("undelete key --at={revision} --yes");
     stdout(client(cluster, &words).await);
     assert_prints(&client(cluster, &words).await, true, &[&format!("{keys} keys unchanged")]);
@@ -131,12 +188,13 @@ fn keys_beyond_the_smallest_quota_are_refused_before_any_write() {
     block_on(async {
         let mut cluster = Cluster::new(Kind::RaftKv, 2, &[]);
         cluster.members[1].flags.push("--quota-backend-bytes=4000000".to_owned());
+        cluster.members[0].flags.push("--auto-compaction-retention=0".to_owned());
         cluster.members.iter_mut().for_each(|member| member.start());
         cluster.wait_until_serving().await;
         load(&connect(&cluster.members[0]), 600, 4096, 0).await;
         let revision = put(&cluster, "other 1").await;
         stdout(client(&cluster, "del --prefix key").await);
-        let texts = ["of the quota", "nothing was changed", "Do not compact yet"];
+        let texts = ["of the quota", "nothing was changed", "may be the only copy"];
         let words = format!("undelete key --at={revision}");
         assert_prints(&client(&cluster, &format!("{words} --dry-run")).await, false, &texts);
         let refused = client(&cluster, &format!("{words} --yes")).await;
@@ -168,7 +226,8 @@ fn keys_beyond_the_quota_of_a_prefix_are_refused_before_any_write() {
 #[test]
 fn quota_reached_midway_gets_advice_that_keeps_the_keys() {
     block_on(async {
-        let mut cluster = Cluster::start(Kind::RaftKv, 1, &["--quota-backend-bytes=1000000"]).await;
+        let flags = ["--quota-backend-bytes=1000000", "--auto-compaction-retention=0"];
+        let mut cluster = Cluster::start(Kind::RaftKv, 1, &flags).await;
         load(&connect(&cluster.members[0]), 8000, 1, 0).await;
         let revision = put(&cluster, "other 1").await;
         stdout(client(&cluster, "del --prefix key").await);
@@ -183,7 +242,7 @@ fn quota_reached_midway_gets_advice_that_keeps_the_keys() {
         while store::put(&connection, "other", 100_000).await.is_ok() {}
         undelete.signal(Signal::CONT);
         undelete.prints("Restored").await;
-        undelete.prints("Do not compact yet").await;
+        undelete.prints("The history at revision").await;
         let advice = undelete.prints("- Restart").await;
         cluster.members[0].flags.pop();
         follow_advice(&mut cluster, &advice, revision, 8000).await;

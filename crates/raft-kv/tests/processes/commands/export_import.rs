@@ -88,6 +88,9 @@ fn import_changes_nothing_if_the_file_is_invalid_or_does_not_fit() {
         let cluster = Cluster::start(Kind::RaftKv, 1, &["--quota-backend-bytes=4000000"]).await;
         load(&connect(&cluster.members[0]), 600, 4096, 0).await;
         let (file, words) = save_and_delete(&cluster, "export key").await;
+        for key in ["other/1", "other/2"] {
+            store::put(&connect(&cluster.members[0]), key, 600_000).await.unwrap();
+        }
         let revision = put(&cluster, "other 1").await;
         let import = async || client(&cluster, &format!("{words} -y")).await;
         assert_prints(&import().await, false, &["of the quota", "Nothing was changed"]);
@@ -97,6 +100,17 @@ fn import_changes_nothing_if_the_file_is_invalid_or_does_not_fit() {
         file.as_file().set_len((1 << 30) + 1).unwrap();
         assert_prints(&import().await, false, &["larger than 1 GiB"]);
         assert_eq!(put(&cluster, "other 2").await, revision + 1);
+    });
+}
+
+#[test]
+fn import_waits_for_the_space_of_the_history() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &["--quota-backend-bytes=4000000"]).await;
+        load(&connect(&cluster.members[0]), 600, 4096, 0).await;
+        let (_file, words) = save_and_delete(&cluster, "export key").await;
+        let imported = client(&cluster, &format!("{words} -y")).await;
+        assert_prints(&imported, true, &["Imported 600 keys."]);
     });
 }
 
