@@ -37,6 +37,8 @@ pub struct CostLimits {
     /// The length from which a new value is a long value; `None` if none is. This
     /// affects no outcome, but the digests.
     pub long_value_bytes_min: Option<usize>,
+    /// The bytes by which a command that adds no key may grow a prefix beyond its quota.
+    pub update_growth_bytes_max: u64,
 }
 
 impl CostLimits {
@@ -91,6 +93,7 @@ impl Default for CostLimits {
             lease_keys_max: 100_000,
             leases_max: 5_000_000,
             long_value_bytes_min: Some(512),
+            update_growth_bytes_max: 4 << 10,
         }
     }
 }

@@ -147,7 +147,7 @@ impl LongCommand {
         }
         let outcome = self.outcome.take()?;
         let allowed = match outcome {
-            LongOutcome::Lazy(_) => before.quotas.check(&self.changed.quotas),
+            LongOutcome::Lazy(_) => before.quotas.check(&self.changed.quotas, &before.cost_limits),
             // Revocations and quotas add no key.
             LongOutcome::Whole(_) => Ok(()),
         };

@@ -226,7 +226,9 @@ impl Model {
             Command::SetQuota(quota) => Outcome::SetQuota(self.set_quota(quota)?),
         };
         if !writes.changes.is_empty() {
-            self.quotas().try_for_each(|(it, used)| it.check(used, usage(&writes.map, it)))?;
+            self.quotas().try_for_each(|(it, used)| {
+                it.check(used, usage(&writes.map, it), &self.cost_limits)
+            })?;
             self.states.push(Arc::new(State { map: writes.map, changes: writes.changes }));
         }
         Ok(outcome)

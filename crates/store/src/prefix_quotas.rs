@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::command::{Command, Op, Refusal, Txn};
+use crate::cost_limits::CostLimits;
 
 /// Maximum number of quotas. Their usage is copied after each view that is taken.
 pub const QUOTAS_MAX: usize = 10_000;
@@ -54,10 +55,23 @@ impl Quota {
     }
 
     /// Refuses a change of usage that raises it beyond a limit.
-    pub(crate) fn check(&self, before: Amount, after: Amount) -> Result<(), Refusal> {
+    ///
+    /// Kubernetes deletes an object by first enlarging it. So a small update may reach the next tenth of
+    /// the limit above it: 110 %, or 150 % in a prefix whose lowered quota it fills to 141 %.
+    pub(crate) fn check(
+        &self,
+        before: Amount,
+        after: Amount,
+        limits: &CostLimits,
+    ) -> Result<(), Refusal> {
         let exceeds = |before: u64, after: u64, max: u64| max > 0 && after > max.max(before);
         let is_of_keys = exceeds(before.keys, after.keys, self.max.keys);
-        if is_of_keys || exceeds(before.bytes, after.bytes, self.max.bytes) {
+        let (max, tenth) = (self.max.bytes, self.max.bytes.div_ceil(10).max(1));
+        let tenths = before.bytes.saturating_sub(max).div_ceil(tenth).max(1);
+        let is_small_update = after.keys <= before.keys
+            && after.bytes <= before.bytes.saturating_add(limits.update_growth_bytes_max)
+            && after.bytes <= max.saturating_add(tenths.saturating_mul(tenth));
+        if is_of_keys || exceeds(before.bytes, after.bytes, max) && !is_small_update {
             return Err(Refusal::QuotaExceeded { quota: Box::new(self.clone()), is_of_keys });
         }
         Ok(())
@@ -165,9 +179,9 @@ impl Quotas {
     }
 
     /// Refuses the change from this usage to another one of the same quotas, if it exceeds one.
-    pub(crate) fn check(&self, after: &Quotas) -> Result<(), Refusal> {
+    pub(crate) fn check(&self, after: &Quotas, limits: &CostLimits) -> Result<(), Refusal> {
         let mut rows = self.iter().zip(after.iter());
-        rows.try_for_each(|((quota, before), (_, after))| quota.check(before, after))
+        rows.try_for_each(|((quota, before), (_, after))| quota.check(before, after, limits))
     }
 }
 
@@ -213,7 +227,8 @@ mod tests {
 
     #[test]
     fn nested_quotas_refuse_only_growth_beyond_a_limit() {
-        let mut store = Store::new();
+        let strict = CostLimits { update_growth_bytes_max: 0, ..CostLimits::default() };
+        let mut store = Store::with_cost_limits(strict);
         store.apply(&Command::Put(put("a/b/1", 95))).unwrap();
         let used = Amount { keys: 1, bytes: 100 };
         assert_eq!(store.apply(&set(b"a/", 2, 0)), Ok(Outcome::SetQuota(used)));
@@ -225,6 +240,25 @@ mod tests {
         store.apply(&set(b"a/", 0, 0)).unwrap();
         assert_eq!(store.apply(&set(b"a/", 0, 0)), Err(Refusal::QuotaNotFound));
         assert_eq!(refuser(&mut store, Command::Put(put("a/d", 0))), "-");
+    }
+
+    #[test]
+    fn small_updates_may_pass_a_full_quota_up_to_its_next_tenth() {
+        for (used, ceiling) in [(99_999, 110_000), (100_000, 110_000), (141_000, 150_000)] {
+            let mut store = Store::new();
+            store.apply(&Command::Put(put("a", used - 1))).unwrap();
+            store.apply(&set(b"a", 0, 100_000)).unwrap();
+            assert_eq!(refuser(&mut store, Command::Put(put("a2", 0))), "a", "a new key");
+            assert_eq!(
+                refuser(&mut store, Command::Put(put("a", used + 4096))),
+                "a",
+                "a large step"
+            );
+            let mut grows =
+                |len: &usize| refuser(&mut store, Command::Put(put("a", len - 1))) == "-";
+            assert!((used..ceiling).step_by(1000).chain([ceiling]).all(|len| grows(&len)));
+            assert!(!grows(&(ceiling + 1)));
+        }
     }
 
     #[test]

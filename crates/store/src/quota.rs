@@ -47,7 +47,7 @@ impl View {
             let before = self.live_version(&put.key).map(|prev| prev.value_len());
             after.note(&put.key, before, before.max(Some(put.value.len())));
         }
-        self.quotas.check(&after).is_err()
+        self.quotas.check(&after, &self.cost_limits).is_err()
             || self.cost_limits.long_value_bytes_min.is_some()
                 && self.kept_bytes(command) > CostLimits::KEPT_BYTES_MAX
     }

@@ -402,7 +402,7 @@ impl Store {
         // Only the net effect counts, so the command is tried on a copy.
         let mut changed = self.view.clone();
         let outcome = write(WriteTxn::begin(&mut changed, values, wants_result), command, path);
-        self.view.quotas.check(&changed.quotas)?;
+        self.view.quotas.check(&changed.quotas, &changed.cost_limits)?;
         self.view = changed;
         Ok(Some(outcome))
     }

@@ -111,8 +111,9 @@ impl SupportedLevels {
         (all > current && !self.has_proposed(term, all)).then_some(all)
     }
 
+    /// Returns whether this member has proposed this level, or a higher one, in this term.
     pub(crate) fn has_proposed(&self, term: Term, level: FeatureLevel) -> bool {
-        self.proposed == Some((term, level))
+        self.proposed.is_some_and(|proposed| proposed.0 == term && proposed.1 >= level)
     }
 
     pub(crate) fn note_proposed(&mut self, term: Term, level: FeatureLevel) {

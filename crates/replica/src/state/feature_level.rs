@@ -32,6 +32,7 @@
 //! | 19 | the same; data files may have compressed values |
 //! | 20 | revocations, and steps that detach a cluster or list its standbys; timelines have identities |
 //! | 21 | steps that record the members and the request limits of a source; the key of the members; dictionaries may have entropy tables |
+//! | 22 | the same; small updates may exceed the quota of a prefix |
 
 use store::CostLimits;
 
@@ -45,7 +46,7 @@ impl FeatureLevel {
     /// The highest level of the previous release, 0.4.0. Every peer must support it.
     pub const PREVIOUS: FeatureLevel = FeatureLevel(20);
     /// The highest level that this release supports.
-    pub const LATEST: FeatureLevel = FeatureLevel(21);
+    pub const LATEST: FeatureLevel = FeatureLevel(22);
     /// The lowest level of a restored cluster. Its checkpoint has a place for all restored data.
     pub(crate) const RESTORED_MIN: FeatureLevel = FeatureLevel(20);
     /// Since this level entries may have layout 2.
@@ -100,12 +101,16 @@ impl FeatureLevel {
     pub const SAFE_DEFAULTS: FeatureLevel = FeatureLevel(21);
     /// Since this level the dictionary of a data file may have entropy tables.
     pub const ENTROPY_TABLES: FeatureLevel = FeatureLevel(21);
+    /// Since this level small updates may exceed the quota of a prefix.
+    pub const SMALL_UPDATES: FeatureLevel = FeatureLevel(22);
 
     /// Returns the limits of a command's cost at this level, given those of one step.
     pub fn cost_limits(self, one_step: CostLimits) -> CostLimits {
         let has_long_values = self >= FeatureLevel::LONG_VALUES;
         let long_value_bytes_min = one_step.long_value_bytes_min.filter(|_| has_long_values);
-        let one_step = CostLimits { long_value_bytes_min, ..one_step };
+        let update_growth_bytes_max =
+            if self >= FeatureLevel::SMALL_UPDATES { one_step.update_growth_bytes_max } else { 0 };
+        let one_step = CostLimits { long_value_bytes_min, update_growth_bytes_max, ..one_step };
         match self {
             // The release of this level had no limits, and its logs must replay as it applied them.
             FeatureLevel::FIRST => one_step.unlimited(),

@@ -12,6 +12,7 @@ const BOUNDS: CostLimits = CostLimits {
     lease_keys_max: 4,
     leases_max: 9,
     long_value_bytes_min: Some(64),
+    update_growth_bytes_max: 0,
 };
 const KEYS: u64 = BOUNDS.keys_max;
 const STEP: u64 = CostLimits::STEP_KEYS;

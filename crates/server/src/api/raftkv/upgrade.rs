@@ -22,8 +22,10 @@ pub const RPCS: &[Rpc] = &[
 ];
 
 /// The features that the previous release lacks, with their levels.
-const FEATURES: &[(FeatureLevel, &str)] =
-    &[(FeatureLevel::SAFE_DEFAULTS, "a standby that learns its primary's members and limits")];
+const FEATURES: &[(FeatureLevel, &str)] = &[
+    (FeatureLevel::SAFE_DEFAULTS, "a standby that learns its primary's members and limits"),
+    (FeatureLevel::SMALL_UPDATES, "small updates beyond the quota of a prefix"),
+];
 
 pub fn upgrade_status(service: &MemberHandle) -> pb::StatusResponse {
     let state = service.published.load();
