@@ -12,7 +12,6 @@ use crate::spool::Spool;
 use crate::state::{Progress, State, commit, current, report};
 use crate::status::PAUSED;
 use crate::{direct_clients, fences, rivals, succession};
-use proto::texts;
 use replica::AlarmKind;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -61,12 +60,6 @@ struct Attempts {
     needs_copy: bool,
     /// The beginning of the copy that is in progress.
     copying_since: Option<Instant>,
-    /// The failure of the last copy, if NOSPACE has ended it, and the size of the source before it.
-    unfit: Option<(Error, i64)>,
-}
-
-fn lacks_space(host: &impl Host) -> bool {
-    host.state().cluster.alarms.restrict(AlarmKind::NoSpace)
 }
 
 fn is_due(host: &impl Host, state: &State) -> bool {
@@ -93,6 +86,12 @@ async fn follow(host: &impl Host, progress: Progress<'_>) -> Infallible {
         attempts.count += 1;
         attempts.needs_copy |= error == Error::HistoryLost;
         note_failure(host, attempts.session, error).await;
+        let is_full = |it: &State| it.cluster.alarms.restrict(AlarmKind::NoSpace);
+        if attempts.copying_since.is_some() && is_full(&host.state()) {
+            info!("the source is not copied again until NOSPACE has ended");
+            host.until(|it| !is_full(it) || has_ended(it)).await;
+            attempts.copying_since = None;
+        }
         pause = match attempts.copying_since.take() {
             Some(since) => (4 * since.elapsed()).clamp(pause, COPY_PAUSE_MAX.max(pause)),
             None if began.elapsed() > RETRY_PAUSE_MAX + pause => RETRY_PAUSE_MIN,
@@ -132,13 +131,6 @@ async fn session<H: Host>(
     let source = Source::any(host, attempts.count).await?;
     source.require(following.source)?;
     let revision = source.revision_from(own).await?;
-    // The same download would end alike, until this cluster has space or the source has shrunk.
-    if let Some((error, bytes)) = attempts.unfit.as_ref().filter(|_| lacks_space(host))
-        && source.size().await.is_none_or(|now| now >= bytes - bytes / 4)
-    {
-        return Err(error.clone());
-    }
-    attempts.unfit = None;
     let reading = Reading::take(&source).await?;
     let first_attempt = first_attempt(host)?;
     let attach = Step::Attach(Attach { source: source.cluster, revision: 0, first_attempt });
@@ -160,12 +152,7 @@ async fn session<H: Host>(
         if needs_copy {
             info!(source = format_args!("{:x}", source.cluster), revision, "copying the source");
             attempts.copying_since = Some(Instant::now());
-            let bytes = source.size().await.unwrap_or(0);
-            let copied = copy(host, &source, session, &reading, progress).await;
-            copied.inspect_err(|error| {
-                let is_unfit = matches!(error, Error::Obstacle(it) if it.contains(texts::NO_SPACE));
-                attempts.unfit = is_unfit.then(|| (error.clone(), bytes));
-            })?;
+            copy(host, &source, session, &reading, progress).await?;
             (attempts.needs_copy, attempts.copying_since) = (false, None);
         }
         stay_current(host, &source, &spool, (session, reading), needs_copy).await

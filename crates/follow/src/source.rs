@@ -192,18 +192,10 @@ impl<C: Connection> Source<C> {
         Ok(fences)
     }
 
-    /// Returns the bytes of its store, if it reports them.
-    pub(crate) async fn size(&self) -> Option<i64> {
-        Some(self.member_status().await.db_size_in_use).filter(|bytes| *bytes > 0)
-    }
-
-    async fn member_status(&self) -> pb::StatusResponse {
-        self.call("/etcdserverpb.Maintenance/Status", ()).await.unwrap_or_default()
-    }
-
     /// Returns whether this member is known to report a watch's progress only after its pending events.
     pub async fn has_ordered_progress(&self) -> bool {
-        let version = self.member_status().await.version;
+        let status = self.call::<pb::StatusResponse>("/etcdserverpb.Maintenance/Status", ()).await;
+        let version = status.unwrap_or_default().version;
         let numbers: Vec<u32> = version.split(['.', '-']).map_while(|it| it.parse().ok()).collect();
         matches!(numbers[..], [3, 4, (31..)] | [3, 5, (13..)] | [3, (6..), _] | [(4..), _, _])
     }
