@@ -24,6 +24,7 @@ const PUT_QUOTA_BYTES: usize = 256;
 const SPACE_PAUSE: Duration = Duration::from_millis(250);
 
 /// The space of a cluster, as far as its members report it.
+#[derive(Default)]
 pub(crate) struct Space {
     used_bytes: i64,
     /// The smallest quota of any member. etcd before 3.6 does not report it.
@@ -36,7 +37,7 @@ pub(crate) struct Space {
 /// The space of a cluster that discards history.
 #[derive(Clone, Copy)]
 struct Compacted {
-    /// The size without the history: now, and at its highest during the writes.
+    /// The size without the history: now, and at its highest after a put.
     live_bytes: i64,
     peak_bytes: i64,
     /// The quota at that peak.
@@ -60,6 +61,10 @@ impl Space {
         cluster_id: u64,
         writes: &[Write],
     ) -> Space {
+        // A full store accepts deletes.
+        if writes.iter().all(|write| write.value.is_none()) {
+            return Space::default();
+        }
         let mut all = call_each(session, client, |it| async move { it.status().await }).await;
         all.retain(|status| status.header.is_some_and(|header| header.cluster_id == cluster_id));
         // A lagging member may not have applied a compaction, or the end of an alarm.
@@ -99,7 +104,7 @@ impl Space {
                 format!(
                     "the keys need {}, but the live keys leave only {} below nine tenths of the \
                          quota of {}",
-                    size(peak_bytes - live_bytes),
+                    size((peak_bytes - live_bytes).max(0)),
                     size((nine_tenths(quota_bytes) - live_bytes).max(0)),
                     size(quota_bytes)
                 )
@@ -144,7 +149,7 @@ impl Compacted {
     fn of(limits: StoreLimits, used_bytes: i64, writes: &[Write]) -> Option<Compacted> {
         let live_bytes = i64::try_from(limits.live_size).ok().filter(|bytes| *bytes > 0)?;
         let mut now = [live_bytes, limits.live_memory.cast_signed()];
-        let mut peak = now;
+        let mut peak = [0; 2];
         for write in writes {
             let [new, old] = [write.new_bytes(), write.seen_bytes].map(|bytes| {
                 let Some(value) = bytes.checked_sub(write.key.len()) else { return [0; 2] };
@@ -152,7 +157,9 @@ impl Compacted {
                 [size, size - on_disk(limits, value)].map(|it| it as i64)
             });
             now = [0, 1].map(|it| now[it].saturating_add(new[it] - old[it]));
-            peak = [0, 1].map(|it| peak[it].max(now[it]));
+            if write.value.is_some() {
+                peak = [0, 1].map(|it| peak[it].max(now[it]));
+            }
         }
         let mut fitted = limits;
         fitted.size_max = limits.fitted_size_max;

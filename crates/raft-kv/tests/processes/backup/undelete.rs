@@ -120,6 +120,21 @@ fn prune_returns_one_prefix_to_its_past_and_spares_leased_keys() {
 }
 
 #[test]
+fn prune_cleans_up_a_store_that_an_application_has_filled() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &["--quota-backend-bytes=1000000"]).await;
+        let (connection, revision) = (connect(&cluster.members[0]), put(&cluster, "key old").await);
+        put(&cluster, "key new").await;
+        let mut keys = 0;
+        while store::put(&connection, &format!("key-{keys}"), 10_000).await.is_ok() {
+            keys += 1;
+        }
+        let pruned = client(&cluster, &format!("undelete key --prune --at={revision} -y")).await;
+        assert_prints(&pruned, true, &[&format!("Restored 1 key and deleted {keys} keys.")]);
+    });
+}
+
+#[test]
 fn keys_that_fit_only_without_the_history_return_after_a_question_and_a_wait() {
     block_on(async {
         let cluster = Cluster::start(Kind::RaftKv, 1, &["--quota-backend-bytes=4000000"]).await;
