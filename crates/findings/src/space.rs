@@ -18,15 +18,14 @@ impl Findings {
         };
         let is_standby = member.part.following.as_ref().map(|it| it.state())
             == Some(proto::follow::State::Following);
-        // A member of the previous release reports only the whole store.
-        let (size, memory) = match space.lasting_bytes {
-            0 => (overview.store_bytes, space.memory_bytes),
-            size => (size, space.lasting_memory_bytes),
+        // A member of the previous release reports only the whole store, which it has in common with
+        // the others.
+        let spaces = survey.members.iter().filter_map(|it| it.part.space.as_ref());
+        let lasting = [space].into_iter().chain(spaces).find(|it| it.lasting_bytes > 0);
+        let (size, memory, has_history) = match lasting {
+            Some(it) => (it.lasting_bytes, it.lasting_memory_bytes, it.keeps_all_history),
+            None => (overview.store_bytes, space.memory_bytes, true),
         };
-        let has_history = survey.members.iter().flat_map(|it| &it.part.settings).any(|it| {
-            (it.flag.as_str(), it.value.as_str()) == ("auto-compaction-retention=0", "true")
-        });
-        let has_history = has_history || space.lasting_bytes == 0;
         for (name, used, quota, enlarge) in [
             ("disk", size, space.disk_quota_bytes, "enlarge the volume or --quota-backend-bytes"),
             ("memory", memory, space.memory_quota_bytes, "add memory and raise --memory-limit"),

@@ -108,7 +108,7 @@ pub use health::agreement::Retention;
 pub use health::cluster::{ClusterHealth, MemberHealth, Observations};
 pub use health::impairment::{Impairment, Impairments};
 pub use health::member::Ailment;
-pub use health::report::{Declared, FollowingHealth, HealthReport, Reservation};
+pub use health::report::{Capacity, Declared, FollowingHealth, HealthReport, Reservation};
 pub use input::Input;
 pub use leases::{
     LeaseAge, LeaseAges, LeaseAgesRequest, Relay, Remembers, Renew, RenewalId, Renewed,
@@ -130,7 +130,6 @@ pub use read_state::{Exclusion, HistoryState, LeaderContact, ReadState};
 pub use replica::Replica;
 pub use reply::{AlarmKind, LeaseQuery, Reply, RequestId};
 pub use space::disk::DiskLevel;
-pub use space::quota::Capacity;
 pub use space::shortage::Shortage;
 pub use state::auth::{
     AUTH_ITEMS_MAX, Action, Actor, Auth, AuthRefusal, EtcdAuth, InvalidAuth, LeaseChecks,

@@ -72,10 +72,8 @@ pub struct HistoryState {
     /// The changes after this revision are new: they are too young to be discarded for space, and
     /// this member has not replayed them at its start.
     pub new_after: i64,
-    /// The revision of this member's last compaction for the sake of the quota.
-    pub fitted: i64,
-    /// The revision of the last compaction by a client that this member has applied since its start.
-    pub compacted_by_client: i64,
+    /// Whether the last compaction was for space, under a limit that has not been raised since.
+    pub is_fitted: bool,
 }
 
 impl ReadState {

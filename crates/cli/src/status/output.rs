@@ -126,9 +126,11 @@ fn parts(survey: &Survey) -> impl Iterator<Item = &MemberPart> {
 fn compaction(survey: &Survey) -> Option<String> {
     let settings = &parts(survey).find(|it| !it.settings.is_empty())?.settings;
     let setting = |flag: &str| settings.iter().find(|it| it.flag == flag).map(|it| &it.value[..]);
+    let space = survey.of_leader().and_then(|it| it.space.as_ref());
     // A release that does not report the second setting compacts nothing without a retention.
     let mut text =
         match (setting("auto-compaction-retention")?, setting("auto-compaction-retention=0")) {
+            _ if space.is_some_and(|it| it.keeps_all_history) => "automatic: off".to_owned(),
             ("off", Some("false")) => "automatic: when the history fills the quota".to_owned(),
             (retention, _) => format!("automatic: {retention}"),
         };
@@ -136,7 +138,6 @@ fn compaction(survey: &Survey) -> Option<String> {
         0 => "; never compacted".to_owned(),
         revision => format!("; compacted at revision {revision}"),
     };
-    let space = survey.of_leader().and_then(|it| it.space.as_ref());
     if let Some(space) = space.filter(|it| it.fitting_revisions > 0) {
         let period = go_values::format_duration(Duration::from_secs(space.fitting_seconds));
         text += &format!("; only {period} fit, or {} revisions", space.fitting_revisions);

@@ -144,8 +144,8 @@ pub struct Space {
     /// The member refuses a team whose history or leases nearly fill the store.
     #[prost(bool, tag = "5")]
     pub is_crowded: bool,
-    /// If the quota limits the history: the history that is left, in revisions and
-    /// in seconds. Otherwise 0.
+    /// If the last compaction was for space, and the limit has not been raised: the
+    /// history that is left, in revisions and in seconds. Otherwise 0.
     #[prost(int64, tag = "6")]
     pub fitting_revisions: i64,
     #[prost(uint64, tag = "7")]
@@ -159,6 +159,9 @@ pub struct Space {
     /// Present while the history that is left is shorter than the retention.
     #[prost(message, optional, tag = "10")]
     pub shortfall: ::core::option::Option<Shortfall>,
+    /// A voter has a retention of 0.
+    #[prost(bool, tag = "11")]
+    pub keeps_all_history: bool,
 }
 /// A retention that does not fit.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

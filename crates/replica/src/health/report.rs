@@ -3,7 +3,6 @@
 use super::agreement::Retention;
 use super::impairment::Impairments;
 use super::member::Ailment;
-use crate::space::quota::Capacity;
 use raft::{Index, NodeId};
 use std::collections::BTreeMap;
 use store::Footprint;
@@ -32,6 +31,20 @@ pub struct HealthReport {
     pub declared: Declared,
     /// In a message, the second of Unix time that begins next at the member. Otherwise 0.
     pub second: u64,
+}
+
+/// The limits that one member sets for the store and its history.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Capacity {
+    /// The quotas; 0 if they are not known yet.
+    pub quotas: Footprint,
+    /// The part of its volume into which the history must fit, if it must.
+    pub volume_share_bytes: Option<u64>,
+    /// Whether its retention is 0.
+    pub keeps_all_history: bool,
+    /// The last compaction for space that it knows of: the revision, and the limits that were
+    /// reached, or 0. Members pass this on, so that it outlasts their restarts.
+    pub fitted: (i64, Footprint),
 }
 
 /// The facts about a member that only its driver knows.
@@ -76,7 +89,7 @@ impl HealthReport {
 
     /// Returns an upper bound of the encoded length.
     pub(crate) fn bytes(&self) -> usize {
-        20 * self.heard.len() + 175
+        20 * self.heard.len() + 211
     }
 
     pub(crate) fn encode(self) -> pb::Vitals {
@@ -105,6 +118,9 @@ impl HealthReport {
             memory_quota_bytes: self.capacity.quotas.memory,
             volume_share_bytes: self.capacity.volume_share_bytes.unwrap_or(0),
             keeps_all_history: self.capacity.keeps_all_history,
+            fitted_revision: self.capacity.fitted.0,
+            fitted_bytes: self.capacity.fitted.1.size,
+            fitted_memory_bytes: self.capacity.fitted.1.memory,
         }
     }
 
@@ -129,6 +145,10 @@ impl HealthReport {
                 quotas: Footprint { size: report.quota_bytes, memory: report.memory_quota_bytes },
                 volume_share_bytes: Some(report.volume_share_bytes).filter(|it| *it > 0),
                 keeps_all_history: report.keeps_all_history,
+                fitted: (
+                    report.fitted_revision,
+                    Footprint { size: report.fitted_bytes, memory: report.fitted_memory_bytes },
+                ),
             },
             declared: Declared { retention, compaction, reservation, is_split, has_root_password },
             second: report.second,

@@ -411,6 +411,7 @@ mod tests {
                     quotas: store::Footprint { size: u64::MAX, memory: u64::MAX - 1 },
                     volume_share_bytes: Some(12),
                     keeps_all_history: true,
+                    fitted: (13, store::Footprint { size: 14, memory: 15 }),
                 },
                 declared: crate::Declared {
                     retention: crate::Retention { seconds: 8, bases_min: 9 },

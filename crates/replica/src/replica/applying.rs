@@ -81,7 +81,6 @@ impl Replica {
             self.leases.begin_all(&self.context);
         }
         if let Some(compaction) = compaction {
-            self.space.compactor.published.compacted_by_client = compaction.revision;
             outbox.compactions.push(*compaction);
         }
         self.fetches.note_applied(entry.bytes());

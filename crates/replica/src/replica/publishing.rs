@@ -53,7 +53,7 @@ impl Replica {
             dated: self.time_records.dated,
             disk: self.space.disk.level(),
             shortage: self.space.shortage(&self.context, &self.checkpoints),
-            history: self.space.compactor.published,
+            history: self.space.history,
             may_have_writes: state.may_have_writes,
             health: Arc::clone(&self.health.seen),
             repair_waits_for_archive: self.archiving.repair_waits,

@@ -8,12 +8,15 @@ use crate::checkpoint::corruption::Corruption;
 use crate::config::SpaceLimits;
 use crate::context::Context;
 use crate::health::coordinator::Health;
+use crate::health::report::Capacity;
 use crate::outbox::Outbox;
+use crate::read_state::HistoryState;
 use crate::reply::{AlarmKind, Reply};
-use crate::space::compaction::{Compactor, Situation};
+use crate::space::compaction::ages::Ages;
+use crate::space::compaction::fitting::Fitting;
 use crate::space::disk::{DiskLevel, DiskPressure};
 use crate::space::growth::is_refused_at;
-use crate::space::quota::{Capacity, Quota, clears};
+use crate::space::quota::{Quota, clears};
 use crate::space::shortage::Shortage;
 use crate::state::cluster::alarms::{Alarm, AlarmCause};
 use crate::state::entry::Proposal;
@@ -22,6 +25,7 @@ use crate::state::kind::RequestKind;
 use raft::{Index, NodeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use store::{Footprint, Tally};
 use wire::log::AlarmChange;
 use wire::peer::ReadinessRequest;
 
@@ -29,23 +33,31 @@ use wire::peer::ReadinessRequest;
 const TRANSFER_ELECTIONS: u64 = 5;
 
 /// Everything about space that is not replicated.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Space {
     pub(crate) disk: DiskPressure,
     pub(crate) limits: SpaceLimits,
     /// The last leader that reported its size and quota to this member, and the report.
     demand: Option<(NodeId, ReadinessRequest)>,
-    /// The smallest size of the store since this member's quota alarm was last active; 0 before the
-    /// first one. An operator's disarming lasts until the store grows or a write is refused.
-    alarmed_bytes: u64,
     /// The tick at which this member, which leads on an exhausted disk, transfers leadership.
     transfer_at: Option<u64>,
-    pub(crate) compactor: Compactor,
-    /// The last entry that the leader had reported as applied at the last tick.
+    pub(crate) history: HistoryState,
+    pub(super) ages: Ages,
+    pub(super) fitting: Fitting,
+    /// See [`Capacity::fitted`].
+    pub(super) fitted: (i64, Footprint),
+    /// The store's revision when this member had caught up after its start.
+    pub(super) replayed: Option<i64>,
+    /// The compacted revision, and the smallest size of the store since that compaction.
+    pub(super) lowest: (i64, u64),
+    /// The last entry that the leader had reported as applied at the last tick. Without such a report it
+    /// cannot be reached.
     leader_reached: Index,
-    /// The same at the tick since which the store has been full.
+    /// While the store is full: the same when that began.
     full_until: Option<Index>,
-    tick: Duration,
+    /// The number of puts and grants beyond which a full store raises the alarm.
+    added: Option<u64>,
+    pub(super) tick: Duration,
     /// For each member with a NOSPACE alarm that does not keep up with this leader: the tick at
     /// which its alarm is cleared.
     lagging: BTreeMap<NodeId, u64>,
@@ -54,25 +66,14 @@ pub(crate) struct Space {
 
 impl Space {
     pub(crate) fn new(limits: SpaceLimits, tick: Duration) -> Space {
-        Space {
-            disk: DiskPressure::new(limits.reserve_bytes),
-            limits,
-            demand: None,
-            alarmed_bytes: 0,
-            transfer_at: None,
-            compactor: Compactor::default(),
-            leader_reached: Index(0),
-            full_until: None,
-            tick,
-            lagging: BTreeMap::new(),
-            corruption: Corruption::default(),
-        }
+        let (disk, leader_reached) = (DiskPressure::new(limits.reserve_bytes), Index(u64::MAX));
+        Space { disk, limits, leader_reached, tick, ..Space::default() }
     }
 
     /// Takes the quota of another memory limit. The alarm follows at the next tick.
     pub(crate) fn resize(&mut self, context: &mut Context, limits: SpaceLimits) {
         self.limits = limits;
-        self.alarmed_bytes = 0;
+        self.added = None;
         context.has_news = true;
     }
 
@@ -85,9 +86,21 @@ impl Space {
     pub(crate) fn capacity(&self, context: &Context) -> Capacity {
         let SpaceLimits { volume_share_bytes, is_quota_chosen, keeps_all_history, .. } =
             self.limits;
-        let counts = !is_quota_chosen || self.strictest_disk(context) >= DiskLevel::Low;
-        let volume_share_bytes = volume_share_bytes.filter(|_| counts);
-        Capacity { quotas: self.limits.quotas(), volume_share_bytes, keeps_all_history }
+        // Like a quota, the share does not count if the live keys exceed it.
+        let volume_share_bytes = volume_share_bytes.filter(|share| {
+            !is_quota_chosen && self.live(context).size <= *share
+                || self.strictest_disk(context) >= DiskLevel::Low
+        });
+        let (quotas, fitted) = (self.limits.quotas(), self.fitted);
+        Capacity { quotas, volume_share_bytes, keeps_all_history, fitted }
+    }
+
+    pub(super) fn used(&self, context: &Context) -> Footprint {
+        context.state.store().as_view().charged(self.limits.tombstone_bytes_max)
+    }
+
+    pub(super) fn live(&self, context: &Context) -> Footprint {
+        self.used(context) - context.state.store().as_view().history_size()
     }
 
     /// Returns whether the next entry must wait for the sweep. A replay is faster than the clients
@@ -105,23 +118,15 @@ impl Space {
     }
 
     /// Returns whether the store's size may justify an alarm: it includes no compacted history, and
-    /// this member has applied the log up to the leader's entry `index`.
-    fn is_size_current(context: &Context, index: Index) -> bool {
-        context.has_quorum()
-            && context.state.applied().index >= index
-            && !context.state.is_sweeping()
-    }
-
-    /// Returns whether a write that exceeds the quota may raise the alarm. Otherwise it waits.
+    /// this member has caught up.
     pub(super) fn may_raise(&self, context: &Context) -> bool {
-        Space::is_size_current(context, self.leader_reached)
+        let is_behind = context.state.applied().index < self.leader_reached;
+        context.has_quorum() && !is_behind && !context.state.is_sweeping()
     }
 
     /// Returns whether an alarm of this member's quota would end now.
     pub(super) fn clears(&self, context: &Context, alarm: Alarm) -> bool {
-        let view = context.state.store().as_view();
-        let used = view.charged(self.limits.tombstone_bytes_max);
-        clears(alarm, self.limits.quotas(), used, used - view.history_size())
+        clears(alarm, self.limits.quotas(), self.used(context), self.live(context))
     }
 
     /// Returns the leader's report, unless this member is a voter.
@@ -221,30 +226,47 @@ impl Space {
             }
         }
         self.leave_exhausted_disk(context);
-        self.note_alarmed_bytes(context);
-        self.leader_reached = context.status().leader.map_or(Index(0), |id| health.reached_by(id));
-        let full_until = self.full_until.unwrap_or(self.leader_reached).min(self.leader_reached);
-        self.full_until = (context.has_quorum() && self.is_full(context)).then_some(full_until);
-        let compaction = self.compactor.due(context, health, &self.situation(context, health));
-        let compaction = compaction.filter(|_| level < DiskLevel::Exhausted);
+        self.leader_reached = match context.status().leader {
+            Some(id) if id == context.id || health.reached_by(id) > Index(0) => {
+                health.reached_by(id)
+            }
+            _ => Index(u64::MAX),
+        };
+        let is_overfilled = self.note_fullness(context);
+        let compaction =
+            self.due_compaction(context, health).filter(|_| level < DiskLevel::Exhausted);
         // During a replay the store's size and the alarms are those of the past.
         let is_current = context.has_quorum() && !checkpoints.receiving.is_needed(context);
         if context.has_own_proposal || !is_current {
             return;
         }
         let has_alarms = context.state.feature_level() >= FeatureLevel::ALARMS;
-        let change = has_alarms.then(|| self.next_alarm_change(context, checkpoints)).flatten();
+        let change = has_alarms
+            .then(|| self.next_alarm_change(context, checkpoints, is_overfilled))
+            .flatten();
         if let Some(proposal) = change.map(|change| proposal_of(context, &change)).or(compaction) {
             context.propose_own(proposal);
         }
     }
 
-    fn note_alarmed_bytes(&mut self, context: &Context) {
-        let (own, bytes) =
-            (context.alarms().get(context.id, AlarmKind::NoSpace), self.charged_bytes(context));
-        // An alarm in a replayed log is one of the past.
-        let is_active = own.is_some_and(|it| it.cause == AlarmCause::Quota) && context.has_quorum();
-        self.alarmed_bytes = if is_active { bytes } else { bytes.min(self.alarmed_bytes) };
+    /// Returns whether the live keys fill the store, or data was added since it is full. The tombstones
+    /// of a delete alone raise no alarm, which would make the leader discard the deleted keys. An
+    /// operator's disarming lasts until the next put.
+    fn note_fullness(&mut self, context: &Context) -> bool {
+        let Tally { puts, grants, .. } = context.state.store().as_view().tally();
+        let until = self.full_until.unwrap_or(self.leader_reached).min(self.leader_reached);
+        self.full_until = (context.has_quorum() && self.is_full(context)).then_some(until);
+        if self.full_until.is_none_or(|until| context.state.applied().index < until) {
+            self.added = None;
+            return false;
+        }
+        let live = self.live(context);
+        if context.alarms().get(context.id, AlarmKind::NoSpace).is_some()
+            || self.added.is_none() && Quota::of(self.limits.quotas(), live).allows(live.size, 0)
+        {
+            self.added = Some(puts + grants);
+        }
+        self.added != Some(puts + grants) && !context.state.is_sweeping()
     }
 
     pub(super) fn charged_bytes(&self, context: &Context) -> u64 {
@@ -282,32 +304,22 @@ impl Space {
         self.disk.level().max(if is_any_full { DiskLevel::Full } else { DiskLevel::Ample })
     }
 
-    fn situation(&self, context: &Context, health: &Health) -> Situation {
-        let own = (context.id, self.capacity(context));
-        Situation {
-            now: Duration::from_micros(self.tick.as_micros() as u64 * context.now),
-            limits: self.limits,
-            voters: health.capacities_of_voters(context).chain([own]).collect(),
-            is_disk_low: self.disk.level() >= DiskLevel::Low,
-            is_current: self.may_raise(context),
-        }
-    }
-
     fn next_alarm_change(
         &mut self,
         context: &Context,
         checkpoints: &mut Checkpoints,
+        is_overfilled: bool,
     ) -> Option<AlarmChange> {
         if !context.is_established_leader() || self.disk.level() == DiskLevel::Exhausted {
             self.lagging.clear();
-            return self.own_space_change(context);
+            return self.own_space_change(context, is_overfilled);
         }
-        self.own_space_change(context)
+        self.own_space_change(context, is_overfilled)
             .or_else(|| self.abandoned_alarm(context))
             .or_else(|| self.corruption.next_change(context, checkpoints))
     }
 
-    fn own_space_change(&self, context: &Context) -> Option<AlarmChange> {
+    fn own_space_change(&self, context: &Context, is_overfilled: bool) -> Option<AlarmChange> {
         let (disk, quota, id) = (&self.disk, self.quota(context), context.id);
         let store_bytes = self.charged_bytes(context);
         let is_disk_full = disk.level() >= DiskLevel::Full;
@@ -320,11 +332,7 @@ impl Space {
                 let has_disk_space = alarm.cause != AlarmCause::Disk || disk.has_recovered();
                 (has_disk_space && self.clears(context, alarm)).then(|| alarm.clearing())
             }
-            None if store_bytes <= self.alarmed_bytes => None,
-            None => self
-                .full_until
-                .filter(|index| Space::is_size_current(context, *index))
-                .map(|_| quota.alarm(id, store_bytes).raising()),
+            None => is_overfilled.then(|| quota.alarm(id, store_bytes).raising()),
         }
     }
 

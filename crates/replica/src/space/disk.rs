@@ -33,6 +33,12 @@ pub(crate) struct DiskPressure {
     level: DiskLevel,
 }
 
+impl Default for DiskPressure {
+    fn default() -> DiskPressure {
+        DiskPressure::new(0)
+    }
+}
+
 impl DiskPressure {
     /// Creates the state of a disk that has not been measured yet.
     pub(crate) fn new(reserve_bytes: u64) -> DiskPressure {

@@ -2,7 +2,7 @@
 //! raises. `docs/decisions/0016-space-manages-itself.md` gives the reasons.
 
 mod admitting;
-pub(crate) mod compaction;
+mod compaction;
 pub(crate) mod coordinator;
 pub(crate) mod disk;
 pub(crate) mod growth;

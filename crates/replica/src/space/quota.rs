@@ -12,17 +12,6 @@ const FREED_PART: u64 = 20;
 /// The free space beyond that margin for which an alarm waits at most.
 const REQUEST_BYTES_MAX: u64 = 16 << 20;
 
-/// The limits that one member sets for the store and its history.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Capacity {
-    /// The quotas; 0 if they are not known yet.
-    pub quotas: Footprint,
-    /// The part of its volume into which the history must fit, if it must.
-    pub volume_share_bytes: Option<u64>,
-    /// Whether its retention is 0.
-    pub keeps_all_history: bool,
-}
-
 /// The maximum size of a store, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Quota(u64);

@@ -4,7 +4,7 @@
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use raft::NodeId;
-use replica::{Proposal, Reply, RequestKind, SpaceLimits};
+use replica::{Input, Proposal, Reply, RequestKind, SpaceLimits};
 use splitmix64::{SplitMix64, sized, test_seeds};
 
 use crate::cluster::*;
@@ -122,17 +122,23 @@ fn follower_that_catches_up_on_a_time_with_a_full_store_raises_no_alarm() {
     // The follower ticks, and its client writes, between any two messages.
     let mut requests = Vec::new();
     while cluster.contents(away).0 < revision {
-        cluster.round(leader, vec![replica::Input::Tick]);
+        cluster.round(leader, vec![Input::Tick]);
         for envelope in cluster.take(|_| true) {
+            let is_for_follower = envelope.to == away;
             cluster.deliver(envelope);
+            let state = &cluster.life(away).published;
+            let is_full = state.view.memory() > 97_000 && state.view.revision().0 < revision;
+            if is_for_follower && is_full && state.cluster.alarms.is_empty() {
+                requests.push(cluster.put(away, "new", &"v".repeat(3000)));
+            }
+            if is_for_follower && is_full {
+                cluster.round(away, vec![Input::Tick]);
+            }
         }
         cluster.alive().into_iter().for_each(|member| assert!(cluster.run_disk(member)));
-        cluster.round(away, vec![replica::Input::Tick]);
-        if cluster.life(away).published.cluster.alarms.is_empty() && requests.len() < 5 {
-            let is_full = cluster.life(away).published.view.memory() > 97_000;
-            requests.extend(is_full.then(|| cluster.put(away, "new", &"v".repeat(3000))));
-        }
+        cluster.round(away, vec![Input::Tick]);
     }
     catch_up(&mut cluster, revision);
-    assert!(!requests.is_empty() && !cluster.alarmed.contains(&away));
+    assert!(!requests.is_empty());
+    assert!(!cluster.alarmed.contains(&away));
 }

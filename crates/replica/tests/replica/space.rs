@@ -336,7 +336,7 @@ fn retention_of_0_at_one_voter_keeps_all_history_also_while_it_restarts_or_is_do
 #[test]
 fn history_fits_into_the_smallest_volume_without_an_alarm_unless_a_flag_sets_the_quota() {
     for (is_quota_chosen, live_keys, expected) in
-        [(false, 0, 79_000..80_100), (false, 40, 130_000..145_000), (true, 0, 150_000..151_000)]
+        [(false, 0, 79_000..80_100), (false, 40, 150_000..151_000), (true, 0, 150_000..151_000)]
     {
         let (mut cluster, leader) = cluster_with(3, NO_LIMITS, 20_000);
         let volume_share_bytes = Some(100_000);
@@ -365,6 +365,26 @@ fn long_put_gets_the_space_of_old_history_and_otherwise_stops_no_other_put() {
     assert!(
         is_applied(&write(&mut cluster, leader, put("small", ""))) && cluster.alarmed.is_empty()
     );
+}
+
+#[test]
+fn tombstones_beyond_the_quota_cost_no_history_until_a_put_needs_their_space() {
+    let (mut cluster, _) = cluster_with(3, QUOTA, 1 << 20);
+    for number in 0..50 {
+        let at = cluster.follower();
+        assert!(is_applied(&write(&mut cluster, at, put(&format!("key {number:01000}"), ""))));
+    }
+    let all = DeleteRangeRequest { key: "key".into(), range_end: "kez".into(), prev_kv: false };
+    let at = cluster.follower();
+    write(&mut cluster, at, Proposal::new(RequestKind::DeleteRange, &all));
+    cluster.tick(120);
+    let leader = cluster.restart_all();
+    cluster.tick(120);
+    let view = &cluster.life(leader).published.view;
+    assert!(view.size() > 100_000 && view.compacted() == -1 && cluster.alarmed.is_empty());
+    assert_eq!(write(&mut cluster, leader, put("small", "")), NO_SPACE);
+    cluster.tick(5);
+    assert!(is_applied(&write(&mut cluster, leader, put("small", ""))));
 }
 
 #[test]

@@ -306,6 +306,14 @@ pub struct Vitals {
     /// Its --auto-compaction-retention is 0.
     #[prost(bool, tag = "21")]
     pub keeps_all_history: bool,
+    /// The last compaction for space that it knows of, and the limits of the size and
+    /// of the memory that were reached then; otherwise 0.
+    #[prost(int64, tag = "22")]
+    pub fitted_revision: i64,
+    #[prost(uint64, tag = "23")]
+    pub fitted_bytes: u64,
+    #[prost(uint64, tag = "24")]
+    pub fitted_memory_bytes: u64,
 }
 /// From the leader to a member that has no vote, or that is leaving.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -51,16 +51,17 @@ fn leader_fits_the_history_into_the_smallest_quota_and_reports_that() {
         assert!(metric(&cluster.members[2], "raftkv_store_quota_usage_ratio") < Some(0.1));
         assert!(!cluster.members[2].log().contains("of its quota"));
 
-        // The problem outlasts a restart of all members, and ends with its remedy.
-        for (quota, is_ok) in [("2000000", false), ("20000000", true)] {
-            cluster.members.iter_mut().for_each(|member| member.kill());
-            cluster.members[2].set_flag("quota-backend-bytes", quota);
-            cluster.members.iter_mut().for_each(|member| member.start());
+        // The problem outlasts a rolling restart, and ends with its remedy.
+        for (index, quota, fits) in
+            [(0, "0", false), (1, "0", false), (2, "2000000", false), (2, "0", true)]
+        {
+            cluster.members[index].terminate();
+            cluster.members[index].set_flag("quota-backend-bytes", quota);
+            cluster.members[index].start();
             cluster.wait_until_serving().await;
             let is_right = async || {
                 let output = client(&cluster, "status").await;
-                let fits = !String::from_utf8_lossy(&output.stdout).contains("does not fit");
-                fits == is_ok
+                String::from_utf8_lossy(&output.stdout).contains("does not fit") != fits
             };
             until("status follows the quota", is_right).await;
         }
@@ -158,13 +159,7 @@ fn smaller_standby_fits_the_history_of_its_source() {
 #[test]
 fn standby_warns_that_a_new_copy_would_not_fit_and_downloads_it_only_once() {
     block_on(async {
-        let mut source = Site::source(Kind::RaftKv, 1, None).await;
-        // Its port serves the metrics of the source.
-        let metrics = Cluster::new(Kind::RaftKv, 1, &[]).members.remove(0);
-        source.kill();
-        let url = format!("http://{}", metrics.endpoint());
-        source.cluster.members[0].set_flag("listen-metrics-urls", &url);
-        source.start();
+        let source = Site::source(Kind::RaftKv, 1, None).await;
         put_keys(&source, 0..60).await;
         let mut standby = source.start_follower(1, &[QUOTA]).await;
         let warning = "a new copy must fit beside the old one";
@@ -173,18 +168,14 @@ fn standby_warns_that_a_new_copy_would_not_fit_and_downloads_it_only_once() {
         source.client("root").compact(put_keys(&source, 0..60).await, true).await.unwrap();
         standby.start();
         standby.until_obstacle("database space exceeded").await;
-        // Each further attempt asks for the size of the source.
-        let calls = |method: &str| {
-            let labels = "grpc_service=\"etcdserverpb.Maintenance\",grpc_type";
-            let kind = if method == "Status" { "unary" } else { "server_stream" };
-            let series = format!(
-                "grpc_server_started_total{{grpc_method=\"{method}\",{labels}=\"{kind}\"}}"
-            );
-            metric(&metrics, &series).unwrap()
-        };
-        let (downloads, attempts) = (calls("Snapshot"), calls("Status"));
-        until("it has retried", async || calls("Status") >= attempts + 3.0).await;
-        assert_eq!(calls("Snapshot"), downloads);
+        standby.cluster.members[0].says("is not copied again until NOSPACE has ended", 0).await;
+        let copies =
+            |site: &Site| site.cluster.members[0].log().matches("copying the source").count();
+        let before = copies(&standby);
+        for _ in 0..10 {
+            assert!(!standby.run("status").await.status.success());
+        }
+        assert_eq!(copies(&standby), before);
 
         standby.kill();
         standby.cluster.members[0].set_flag("quota-backend-bytes", "4000000");

@@ -18,7 +18,7 @@ type Time = i128;
 /// Every member keeps this record, so that a new leader continues. Only ticks count, because they
 /// never run faster than time.
 #[derive(Debug, Default)]
-pub(super) struct Ages {
+pub(in crate::space) struct Ages {
     samples: VecDeque<(Time, i64)>,
     now: Time,
     thin_at: Time,

@@ -3,8 +3,9 @@
 //! The decision depends only on the store's history and on the age of its revisions, so a new leader
 //! or a restarted one decides alike.
 
+use crate::health::report::Capacity;
 use crate::reply::AlarmKind;
-use crate::space::quota::{Capacity, HIGH_PERCENT, clears};
+use crate::space::quota::{HIGH_PERCENT, clears};
 use crate::state::cluster::alarms::{Alarm, AlarmCause, Alarms};
 use raft::NodeId;
 use std::collections::BTreeMap;
@@ -24,12 +25,28 @@ const TICK_CHANGES_MAX: usize = 32 << 10;
 type Dimension = fn(Footprint) -> u64;
 const DIMENSIONS: [Dimension; 2] = [|it| it.size, |it| it.memory];
 
+/// Returns the smallest limits that count.
+fn limits(voters: &BTreeMap<NodeId, Capacity>, live: Footprint) -> Footprint {
+    // A quota below the live keys may be mistyped, and a compaction cannot be undone.
+    let [size, memory] = DIMENSIONS.map(|of| {
+        let quotas = voters.values().map(|it| of(it.quotas));
+        quotas.filter(|quota| *quota >= of(live)).min().unwrap_or(u64::MAX)
+    });
+    let size = voters.values().filter_map(|it| it.volume_share_bytes).fold(size, u64::min);
+    Footprint { size, memory }
+}
+
+/// Returns whether a limit that was `reached` has not been raised.
+pub(super) fn are_in_force(reached: Footprint, voters: &BTreeMap<NodeId, Capacity>) -> bool {
+    let now = limits(voters, Footprint::default());
+    DIMENSIONS.into_iter().any(|of| of(now) / 100 * 99 < of(reached))
+}
+
 /// The state of a store that needs a compaction.
 #[derive(Debug)]
 pub(super) struct Pressure {
     used: Footprint,
     live: Footprint,
-    /// The smallest limits that count.
     limits: Footprint,
     /// The alarms that wait for space in a quota, each with its member's quotas.
     alarms: Vec<(Alarm, Footprint)>,
@@ -44,12 +61,6 @@ impl Pressure {
         voters: &BTreeMap<NodeId, Capacity>,
         active: &Alarms,
     ) -> Option<Pressure> {
-        // A quota below the live keys may be mistyped, and a compaction cannot be undone.
-        let [size, memory] = DIMENSIONS.map(|of| {
-            let quotas = voters.values().map(|it| of(it.quotas));
-            quotas.filter(|quota| *quota >= of(live)).min().unwrap_or(u64::MAX)
-        });
-        let size = voters.values().filter_map(|it| it.volume_share_bytes).fold(size, u64::min);
         let (mut alarms, mut is_disk_full) = (Vec::new(), false);
         for alarm in active.iter().filter(|it| it.cause.kind() == AlarmKind::NoSpace) {
             match alarm.cause {
@@ -61,9 +72,16 @@ impl Pressure {
         // An alarm outlasts its cause by a moment.
         alarms.retain(|(alarm, quotas)| !clears(*alarm, *quotas, used, live));
         let is_stopped = is_disk_full || !alarms.is_empty();
-        let limits = Footprint { size, memory };
-        Some(Pressure { used, live, limits, alarms, is_stopped })
+        Some(Pressure { used, live, limits: limits(voters, live), alarms, is_stopped })
             .filter(|it| it.pressed().next().is_some())
+    }
+
+    /// Returns the limits that the store has reached, and 0 for another.
+    pub(super) fn reached(&self) -> Footprint {
+        let is_any_high = DIMENSIONS.into_iter().any(|of| self.is_high(of));
+        let is_reached = |of| self.is_high(of) || !is_any_high;
+        let [size, memory] = DIMENSIONS.map(|of| if is_reached(of) { of(self.limits) } else { 0 });
+        Footprint { size, memory }
     }
 
     fn part(&self, of: Dimension, percent: u64) -> u64 {
@@ -115,7 +133,7 @@ impl Cursor {
 
 /// The search for the revision at which to compact. It reads the oldest history over several ticks.
 #[derive(Debug, Default)]
-pub(super) struct Fitting {
+pub(in crate::space) struct Fitting {
     /// The compacted revision, the limits and the refusal of puts for which the cursors hold.
     basis: (i64, Footprint, bool),
     /// The end of the last revision that frees something and may be discarded.

@@ -1,19 +1,20 @@
 //! Automatic compaction: the revision up to which the leader discards history, and when.
 
-mod ages;
-mod fitting;
+pub(super) mod ages;
+pub(super) mod fitting;
 
-use crate::config::{HistoryRetention, SpaceLimits};
+use crate::config::HistoryRetention;
 use crate::context::Context;
 use crate::health::coordinator::Health;
-use crate::read_state::HistoryState;
+use crate::health::report::Capacity;
 use crate::reply::AlarmKind;
-use crate::space::quota::{Capacity, Quota};
+use crate::space::coordinator::Space;
+use crate::space::disk::DiskLevel;
 use crate::state::cluster::following::Stage;
 use crate::state::entry::Proposal;
 use crate::state::kind::RequestKind;
-use ages::{AGE_MIN, Ages};
-use fitting::{Fitting, Pressure};
+use ages::AGE_MIN;
+use fitting::{Fitting, Pressure, are_in_force};
 use proto::etcdserverpb::CompactionRequest;
 use raft::NodeId;
 use std::collections::BTreeMap;
@@ -29,40 +30,18 @@ const URGENT_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest interval between compactions that keep a period. It is otherwise a tenth of that.
 const PERIOD_INTERVAL_MAX: Duration = Duration::from_secs(360);
 
-/// The state of automatic compaction.
-#[derive(Debug, Default)]
-pub(crate) struct Compactor {
-    pub(crate) published: HistoryState,
-    ages: Ages,
-    fitting: Fitting,
-    /// The store's revision when this member had caught up after its start.
-    replayed: Option<i64>,
-    /// The compacted revision, and the smallest size of the store since that compaction.
-    lowest: (i64, u64),
-}
-
-/// The facts of one tick that the [`Context`] lacks.
-pub(super) struct Situation {
-    /// The time since the start.
-    pub(super) now: Duration,
-    pub(super) limits: SpaceLimits,
-    /// The capacity of this member, and of each voter that it has heard.
-    pub(super) voters: BTreeMap<NodeId, Capacity>,
-    pub(super) is_disk_low: bool,
-    pub(super) is_current: bool,
-}
-
-impl Compactor {
+impl Space {
     /// Runs at each tick. Returns the compaction that this member must propose, if any.
-    pub(super) fn due(
+    pub(super) fn due_compaction(
         &mut self,
         context: &mut Context,
         health: &Health,
-        situation: &Situation,
     ) -> Option<Proposal> {
-        let old = self.note(context, situation);
+        let own = (context.id, self.capacity(context));
+        let voters = health.capacities_of_voters(context).chain([own]).collect();
+        let old = self.note_history(context, &voters);
         let (state, following) = (&context.state, &context.state.cluster().following);
-        let retained = self.retained_from(context, health, situation);
+        let retained = self.retained_from(context, health);
         let is_copying = following.stage() == Some(Stage::Following)
             && following.difference().is_none()
             && !following.is_stopped
@@ -71,23 +50,24 @@ impl Compactor {
         let decides = context.is_established_leader()
             && (following.is_primary() || is_copying)
             && !context.alarms().restrict(AlarmKind::Corrupt)
-            && !self.published.is_kept_whole;
-        let view = state.store().as_view();
-        let used = view.charged(situation.limits.tombstone_bytes_max);
-        let sizes = (used, used - view.history_size());
+            && !self.history.is_kept_whole;
+        let (view, sizes) = (state.store().as_view(), (self.used(context), self.live(context)));
         // The size includes the last compaction's history until that is swept.
-        let pressure = Pressure::of(sizes, &situation.voters, context.alarms())
+        let pressure = Pressure::of(sizes, &voters, context.alarms())
             .filter(|_| decides && !state.is_sweeping());
         if pressure.is_none() {
             self.fitting = Fitting::default();
         }
-        let fitted = pressure.and_then(|it| self.fitting.target(view, &it, old)).unwrap_or(0);
+        let fitted =
+            pressure.as_ref().and_then(|it| self.fitting.target(view, it, old)).unwrap_or(0);
         let revision = if following.is_primary() { fitted.max(retained) } else { fitted };
         // Revision 1 has no history before it. The target may move on while a proposal is in flight.
         if !decides || revision <= state.compacted().max(1) || context.has_own_proposal {
             return None;
         }
-        self.published.fitted = if revision == fitted { fitted } else { 0 };
+        if let Some(pressure) = pressure.filter(|_| revision == fitted) {
+            self.fitted = (fitted, pressure.reached());
+        }
         let level = state.feature_level();
         Some(if following.is_primary() {
             let request = CompactionRequest { revision, physical: false };
@@ -101,29 +81,32 @@ impl Compactor {
 
     /// Updates the ages and the published state. Returns the newest revision that may be discarded
     /// for space.
-    fn note(&mut self, context: &mut Context, situation: &Situation) -> i64 {
-        let (revision, before) = (context.state.revision().0, self.published);
-        self.ages.note(situation.now, revision);
-        let step = situation.limits.retention.map_or(Duration::MAX, interval_of);
+    fn note_history(&mut self, context: &mut Context, voters: &BTreeMap<NodeId, Capacity>) -> i64 {
+        let (revision, before) = (context.state.revision().0, self.history);
+        let now = Duration::from_micros(self.tick.as_micros() as u64 * context.now);
+        self.ages.note(now, revision);
+        let step = self.limits.retention.map_or(Duration::MAX, interval_of);
         self.ages.thin(step, context.state.compacted());
         // The ages from before the start rest on clocks, which may have been wrong.
-        let aged = self.ages.revision_aged(AGE_MIN, Duration::ZERO);
-        let old = if situation.now < AGE_MIN { 0 } else { aged };
-        let replayed = self.replayed.or(situation.is_current.then_some(revision));
+        let old = if now < AGE_MIN { 0 } else { self.ages.revision_aged(AGE_MIN, Duration::ZERO) };
+        let replayed = self.replayed.or(self.may_raise(context).then_some(revision));
         self.replayed = replayed.map(|it| it.min(revision));
-        self.published.new_after = old.max(self.replayed.unwrap_or(i64::MAX));
-        self.published.is_kept_whole = situation.voters.values().any(|it| it.keeps_all_history);
-        context.has_news |= self.published != before;
+        self.history.new_after = old.max(self.replayed.unwrap_or(i64::MAX));
+        self.history.is_kept_whole = voters.values().any(|it| it.keeps_all_history);
+        let last = voters.values().map(|it| it.fitted).find(|it| it.0 == context.state.compacted());
+        // A leader's own record may be of a proposal in flight.
+        self.fitted = last.filter(|it| it.0 > self.fitted.0).unwrap_or(self.fitted);
+        self.history.is_fitted = last.is_some_and(|it| are_in_force(it.1, voters));
+        context.has_news |= self.history != before;
         old
     }
 
     /// Returns the oldest revision that the retention keeps; at most 0 if it keeps all.
-    fn retained_from(&mut self, context: &Context, health: &Health, situation: &Situation) -> i64 {
-        let (state, limits) = (&context.state, &situation.limits);
-        let Some(own) = limits.retention else { return 0 };
-        let used = state.store().as_view().charged(limits.tombstone_bytes_max);
-        let quota = Quota::of(limits.quotas(), used);
-        let is_full = situation.is_disk_low || context.alarms().restrict(AlarmKind::NoSpace);
+    fn retained_from(&mut self, context: &Context, health: &Health) -> i64 {
+        let Some(own) = self.limits.retention else { return 0 };
+        let (state, used, quota) = (&context.state, self.used(context), self.quota(context));
+        let is_full =
+            self.disk.level() > DiskLevel::Ample || context.alarms().restrict(AlarmKind::NoSpace);
         // Another member's flags keep more history only while there is space for it. That includes
         // the unknown flags of a voter that has not been heard.
         let has_space = !is_full && !quota.is_half_used(used.size);

@@ -13,7 +13,7 @@ use crate::settings::memory::mebibytes;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use proto::texts::PREFIX_CROWDS;
-use replica::{ReadState, SpaceLimits};
+use replica::{HistoryState, ReadState, SpaceLimits};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -124,8 +124,8 @@ impl Crowding {
     }
 
     /// Forgets the leases that have ended, and returns the teams to refuse.
-    fn count(&self, view: &View, limits: &SpaceLimits, new_after: i64) -> Refused {
-        let (usage, prefixes) = crowding_prefixes(view, limits, new_after);
+    fn count(&self, view: &View, limits: &SpaceLimits, history: HistoryState) -> Refused {
+        let (usage, prefixes) = crowding_prefixes(view, limits, history);
         let _counting = self.counting.lock().unwrap_or_else(PoisonError::into_inner);
         let mut grants = std::mem::take(&mut *self.grants());
         grants.retain(|_, leases| {
@@ -184,15 +184,15 @@ impl Crowding {
     }
 }
 
-/// Returns the usage without the history up to the revision `new_after`, and the prefixes whose later
+/// Returns the usage without the history that the leader may discard, and the prefixes whose new
 /// history crowds the store. The empty prefix is no team.
 fn crowding_prefixes(
     view: &View,
     limits: &SpaceLimits,
-    new_after: i64,
+    HistoryState { new_after, is_kept_whole, .. }: HistoryState,
 ) -> (Usage, BTreeSet<Bytes>) {
     let mut teams = Vec::from_iter(view.quotas().map(|it| (&it.0.prefix, Footprint::default())));
-    let mut old = view.history_size();
+    let mut old = if is_kept_whole { Footprint::default() } else { view.history_size() };
     for change in view.change_sizes_after(new_after.min(view.revision().0)) {
         old = old - change.freed;
         view.quota_of(change.key).inspect(|place| teams[*place].1 += change.freed);
@@ -218,11 +218,10 @@ fn share_max(shares: &[u64], store_bytes: u64, free: u64) -> u64 {
 /// Keeps the refused teams current.
 pub async fn watch(service: Arc<MemberHandle>) {
     let limits = || service.setup.sizes.load().space;
-    // All history may be new, unless there is no new change.
-    let usage_of = |state: &ReadState| {
-        let has_news = state.view.revision().0 > state.history.new_after;
-        let old = if has_news { Footprint::default() } else { state.view.history_size() };
-        Usage::of(&state.view, &limits(), old)
+    // At most this much. Without new changes, the history of an idle store causes no count.
+    let usage_of = |ReadState { view, history, .. }: &ReadState| {
+        let is_old = view.revision().0 <= history.new_after && !history.is_kept_whole;
+        Usage::of(view, &limits(), if is_old { view.history_size() } else { Footprint::default() })
     };
     loop {
         let (state, began) = (service.published.load_full(), Instant::now());
@@ -234,7 +233,7 @@ pub async fn watch(service: Arc<MemberHandle>) {
         {
             let (shared, limits) = (Arc::clone(&service), limits());
             let count = move |_: &dyn Fn() -> bool| {
-                shared.crowding.count(&state.view, &limits, state.history.new_after)
+                shared.crowding.count(&state.view, &limits, state.history)
             };
             service.resources.executors.readers.run(Holder::default(), Length::Long, count).await
         } else {
@@ -274,8 +273,12 @@ mod tests {
         let of_disk = SpaceLimits { quota_bytes: Some(view.size() / 10 * 11), ..none };
         let of_memory = SpaceLimits { memory_bytes: Some(view.memory() / 10 * 11), ..none };
         for (limits, team) in [(of_disk, "long"), (of_memory, "short")] {
-            assert_eq!(crowding_prefixes(&view, &limits, 0).1, BTreeSet::from([Bytes::from(team)]));
-            assert_eq!(crowding_prefixes(&view, &limits, 525).1, BTreeSet::new());
+            let refused = |new_after| {
+                crowding_prefixes(&view, &limits, HistoryState { new_after, ..Default::default() })
+                    .1
+            };
+            assert_eq!(refused(0), BTreeSet::from([Bytes::from(team)]));
+            assert_eq!(refused(525), BTreeSet::new());
         }
         let with_tombstones = SpaceLimits { tombstone_bytes_max: Some(0), ..of_memory };
         let free = |limits| Usage::of(&view, limits, Footprint::default()).free;

@@ -158,11 +158,10 @@ pub fn kept_history(state: &ReadState) -> (i64, u64) {
     (view.revision().0 - view.compacted() + 1, now.saturating_sub(since))
 }
 
-/// Logs the last compaction, if this member has made it for the sake of the quota. Returns whether
-/// it has.
+/// Logs the last compaction, if this member leads and it was for space. Returns whether it has.
 fn note_fitting(member: &MemberHandle, state: &ReadState) -> bool {
     let revision = state.view.compacted();
-    if state.history.fitted != revision || revision == 0 {
+    if !state.history.is_fitted || state.status.leader != Some(state.status.id) {
         return false;
     }
     let (revisions, seconds) = kept_history(state);

@@ -8,9 +8,6 @@ use replica::{HistoryRetention, ReadState, SpaceLimits};
 use std::collections::BTreeMap;
 use store::{Footprint, View};
 
-/// The use of a limit from which it counts as the cause of a short history. The leader compacts down
-/// to 80 %, and a little further with the last revision.
-const LIMITING_PERCENT: u64 = 75;
 /// The blocks of the history that are read to find its largest prefix.
 const SAMPLE_BLOCKS_MAX: u64 = 512;
 const PREFIX_FOLDERS_MAX: usize = 4;
@@ -25,42 +22,32 @@ struct Limit {
 }
 
 /// Fills in the history that fits, if the last compaction was for space.
-///
-/// That follows from the state, so it survives restarts and changes of the leader: the store is nearly
-/// full, its history is shorter than the retention, and no client or restore has compacted it.
 pub(super) fn describe(
     state: &ReadState,
     limits: &SpaceLimits,
     is_primary: bool,
     space: &mut pb::Space,
 ) {
-    let (view, history, limit) = (&state.view, state.history, fullest_limit(state, limits));
-    let compacted = view.compacted();
-    let is_dated = state.cluster.times.iter().next().is_some_and(|it| it.revision.0 < compacted);
-    let may_be_for_space = is_primary
-        && is_dated
-        && !history.is_kept_whole
-        && ![history.compacted_by_client, view.bump_revision()].contains(&compacted);
-    if !(may_be_for_space || history.fitted == compacted && compacted > 0)
-        || limit.used < limit.bytes / 100 * LIMITING_PERCENT
-    {
+    if !state.history.is_fitted {
         return;
     }
+    let (view, limit) = (&state.view, fullest_limit(state, limits));
     let (revisions, seconds) = kept_history(state);
     if let Some(retention) = limits.retention.filter(|_| is_primary) {
         let (kept, wanted) = match retention {
             HistoryRetention::Period(period) => (seconds, period.as_secs()),
             HistoryRetention::Revisions(count) => (revisions.unsigned_abs(), count.unsigned_abs()),
         };
-        // The times of old revisions are not exact.
-        if kept >= wanted - wanted / 10 {
+        if kept >= wanted {
             return;
         }
         let mut shortfall = pb::Shortfall::default();
         (shortfall.retention, shortfall.limit) = (retention_text(retention), limit.name.to_owned());
-        let retained = limit.history as f64 * wanted as f64 / kept.max(1) as f64;
+        // The last compaction may have freed far more than it had to.
+        let history = limit.history + (limit.bytes / 10 * 8).saturating_sub(limit.used);
+        let retained = history as f64 * wanted as f64 / kept.max(1) as f64;
         let live = limit.used.saturating_sub(limit.history) as f64;
-        shortfall.needed_bytes = ((live + retained) / 0.8) as u64;
+        shortfall.needed_bytes = ((live + retained).max(limit.bytes as f64) / 0.8) as u64;
         (shortfall.prefix, shortfall.prefix_percent) = largest_prefix(view, limit.name == "memory");
         space.shortfall = Some(shortfall);
     }

@@ -58,6 +58,7 @@ fn state_part(service: &MemberHandle) -> pb::MemberPart {
     (space.memory_bytes, space.memory_quota_bytes) = (state.view.memory(), sizes.memory.store);
     space.is_disk_low = state.disk != DiskLevel::Ample;
     space.is_crowded = service.crowding.refuses_any();
+    space.keeps_all_history = state.history.is_kept_whole;
     let lasting = sizes.lasting(&state);
     (space.lasting_bytes, space.lasting_memory_bytes) = (lasting.size, lasting.memory);
     history_fit::describe(&state, &sizes.space, state.cluster.following.is_primary(), &mut space);
