@@ -203,13 +203,15 @@ impl Import {
             true => bulk::needed_bytes_at_once(plan.writes.iter().chain(&plan.rewrites)),
             false => bulk::needed_bytes(&plan.writes, false),
         };
-        let shortage = space
-            .shortage(needed)
-            .or_else(|| space.shortage_at_once(needed).filter(|_| self.atomic));
-        let Some(cause) = shortage else { return Ok(()) };
+        let (cause, remedy) = match (space.shortage(needed), space.shortage_at_once(needed)) {
+            (Some(cause), _) if space.will_compact() => (cause, "delete other keys"),
+            (Some(cause), _) => (cause, "compact the history"),
+            (None, Some(cause)) if self.atomic => (cause, "omit --atomic"),
+            (None, _) => return Ok(()),
+        };
         Err(Failure::error(format!(
-            "{cause}; {}, or restart the members with --quota-backend-bytes={}. Nothing was changed",
-            if space.will_compact() { "delete other keys" } else { "compact the history" },
+            "{cause}; {remedy}, or restart the members with --quota-backend-bytes={}. Nothing was \
+             changed",
             space.sufficient_quota(needed)
         )))
     }

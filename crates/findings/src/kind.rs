@@ -17,7 +17,7 @@ pub enum Kind<'a> {
     DeadEndpoint,
     /// An alarm is active.
     Alarm,
-    /// The live keys nearly fill a quota.
+    /// The live keys nearly fill a quota, or the store exceeds one.
     Quota,
     /// The history that the retention asks for does not fit.
     RetentionDoesNotFit,

@@ -49,6 +49,17 @@ impl Findings {
                 self.notes.push(note);
             }
         }
+        let is_over = |used, quota| quota > 0 && used >= quota && !has_history;
+        if survey.overview.alarms.is_empty()
+            && (is_over(overview.store_bytes, space.disk_quota_bytes)
+                || is_over(space.memory_bytes, space.memory_quota_bytes))
+        {
+            let cause = "the store exceeds a quota, so the next put is refused, and makes the leader \
+                         discard the oldest history";
+            let remedy = "If keys were deleted by mistake, run `raft-kv snapshot save` at once, and \
+                          then `raft-kv undelete`. Otherwise run `raft-kv compaction now`";
+            self.add(Kind::Quota, Some(member), cause, remedy);
+        }
         if space.is_crowded {
             let cause =
                 "a team is refused, because its new history or its leases nearly fill the store";

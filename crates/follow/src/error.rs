@@ -115,7 +115,8 @@ impl Error {
         let action = match status.code() {
             Code::ResourceExhausted => {
                 "; raise the quota, the memory limit or the disk's size. If the source has shrunk, \
-                 run `raft-kv follow restart`, which discards this copy"
+                 run `raft-kv alarm disarm`, and if that does not help, `raft-kv follow restart`, \
+                 which discards this copy"
             }
             _ => "",
         };

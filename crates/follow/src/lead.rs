@@ -86,18 +86,18 @@ async fn follow(host: &impl Host, progress: Progress<'_>) -> Infallible {
         attempts.count += 1;
         attempts.needs_copy |= error == Error::HistoryLost;
         note_failure(host, attempts.session, error).await;
-        let is_full = |it: &State| it.cluster.alarms.restrict(AlarmKind::NoSpace);
-        if attempts.copying_since.is_some() && is_full(&host.state()) {
-            info!("the source is not copied again until NOSPACE has ended");
-            host.until(|it| !is_full(it) || has_ended(it)).await;
-            attempts.copying_since = None;
-        }
+        let was_copying = attempts.copying_since.is_some();
         pause = match attempts.copying_since.take() {
             Some(since) => (4 * since.elapsed()).clamp(pause, COPY_PAUSE_MAX.max(pause)),
             None if began.elapsed() > RETRY_PAUSE_MAX + pause => RETRY_PAUSE_MIN,
             None => (2 * pause).min(RETRY_PAUSE_MAX),
         };
         sleep(pause).await;
+        let is_full = |it: &State| it.cluster.alarms.restrict(AlarmKind::NoSpace);
+        if was_copying && is_full(&host.state()) {
+            info!("the source is not copied again until NOSPACE has ended");
+            host.until(|it| !is_full(it) || has_ended(it)).await;
+        }
     }
 }
 

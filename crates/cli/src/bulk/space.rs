@@ -51,6 +51,7 @@ pub(crate) struct SpaceWait {
     will_compact: bool,
     /// The first refusal since the last write.
     since: Option<Instant>,
+    has_waited: bool,
 }
 
 impl Space {
@@ -123,7 +124,9 @@ impl Space {
     pub(crate) fn shortage_at_once(&self, needed: i64) -> Option<String> {
         let compacted = self.compacted?;
         let (used_bytes, quota_bytes) = (compacted.live_bytes, Some(compacted.quota_bytes));
-        Space { used_bytes, quota_bytes, has_alarm: false, compacted: None }.shortage(needed)
+        // NOSPACE refuses the deletions of that request too.
+        let has_alarm = self.has_alarm && used_bytes > nine_tenths(compacted.quota_bytes);
+        Space { used_bytes, quota_bytes, has_alarm, compacted: None }.shortage(needed)
     }
 
     /// Returns whether the leader makes space by itself.
@@ -174,7 +177,7 @@ impl Compacted {
 
 impl SpaceWait {
     pub(crate) fn new(space: &Space) -> SpaceWait {
-        SpaceWait { will_compact: space.will_compact(), since: None }
+        SpaceWait { will_compact: space.will_compact(), since: None, has_waited: false }
     }
 
     /// Pauses and returns true if a write that has failed with this error may succeed later.
@@ -184,13 +187,12 @@ impl SpaceWait {
         {
             return false;
         }
-        let since = self.since.get_or_insert_with(|| {
+        if !std::mem::replace(&mut self.has_waited, true) {
             print_error(
                 "The store is nearly full; waiting until the leader has discarded history.",
             );
-            Instant::now()
-        });
-        let has_time = since.elapsed() < RETRY_TIMEOUT;
+        }
+        let has_time = self.since.get_or_insert_with(Instant::now).elapsed() < RETRY_TIMEOUT;
         tokio::time::sleep(SPACE_PAUSE).await;
         has_time
     }

@@ -135,6 +135,22 @@ fn prune_cleans_up_a_store_that_an_application_has_filled() {
 }
 
 #[test]
+fn status_reports_a_delete_beyond_the_quota_whose_keys_can_still_return() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &["--quota-backend-bytes=200000"]).await;
+        let connection = connect(&cluster.members[0]);
+        for number in 0..11 {
+            store::put(&connection, &format!("key{number:010000}"), 0).await.unwrap();
+        }
+        let revision = put(&cluster, "other 1").await;
+        stdout(client(&cluster, "del --prefix key").await);
+        assert_prints(&client(&cluster, "status").await, false, &["the next put is refused"]);
+        let undeleted = client(&cluster, &format!("undelete key --at={revision} -y")).await;
+        assert_prints(&undeleted, true, &["Restored 11 keys."]);
+    });
+}
+
+#[test]
 fn keys_that_fit_only_without_the_history_return_after_a_question_and_a_wait() {
     block_on(async {
         let cluster = Cluster::start(Kind::RaftKv, 1, &["--quota-backend-bytes=4000000"]).await;

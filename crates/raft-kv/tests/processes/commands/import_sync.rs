@@ -272,6 +272,24 @@ fn atomic_import_beyond_the_store_quota_raises_no_alarm() {
 }
 
 #[test]
+fn atomic_import_is_refused_at_once_if_only_its_deletions_would_end_nospace() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &["--quota-backend-bytes=200000"]).await;
+        let connection = crate::support::cluster::connect(&cluster.members[0]);
+        for number in 0.. {
+            if crate::support::store::put(&connection, &format!("app/junk{number}"), 5000)
+                .await
+                .is_err()
+            {
+                break;
+            }
+        }
+        let output = sync(&cluster, &numbered(0..1, "v")).await;
+        assert_prints(&output, false, &["NOSPACE is active; omit --atomic", "Nothing was changed"]);
+    });
+}
+
+#[test]
 fn import_counts_the_growth_of_overwritten_values_for_the_quota_of_a_prefix() {
     block_on(async {
         let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
