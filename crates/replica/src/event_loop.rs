@@ -17,7 +17,7 @@
 //! that never pause make each step of a write's way wait for them. So a turn sweeps no longer than
 //! [`SWEEP_TURN_MAX`], and then nothing is swept for some time ([`SWEEP_REST`]). A sweep
 //! also waits for the changes that watchers have yet to read ([`Watched`]). It does not rest while
-//! compacted history fills the store, because entries then wait for it.
+//! a put waits for it, because compacted history fills the store.
 //!
 //! Leases that expire together get a share of the time, too ([`EXPIRY_SHARE`]), however many that are on this machine.
 

@@ -232,9 +232,9 @@ impl Replica {
         !self.committed.is_empty() && !self.waits_for_values() && !self.waits_for_sweep()
     }
 
-    /// Returns whether no entry is applied until the sweep has freed memory.
+    /// Returns whether the next entry is not applied until the sweep has freed memory.
     pub(crate) fn waits_for_sweep(&self) -> bool {
-        self.space.waits_for_sweep(&self.context)
+        self.committed.front().is_some_and(|next| self.space.waits_for_sweep(&self.context, next))
     }
 
     /// Returns the revision of the last compaction.

@@ -15,14 +15,15 @@ use crate::reply::{AlarmKind, Reply};
 use crate::space::compaction::ages::Ages;
 use crate::space::compaction::fitting::Fitting;
 use crate::space::disk::{DiskLevel, DiskPressure};
-use crate::space::growth::is_refused_at;
+use crate::space::growth::{is_refused_at, quota_bytes};
 use crate::space::quota::{Quota, clears};
 use crate::space::shortage::Shortage;
 use crate::state::cluster::alarms::{Alarm, AlarmCause};
-use crate::state::entry::Proposal;
+use crate::state::entry::{Header, Proposal};
 use crate::state::feature_level::FeatureLevel;
 use crate::state::kind::RequestKind;
-use raft::{Index, NodeId};
+use bytes::Bytes;
+use raft::{Entry, Index, NodeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use store::{Footprint, Tally};
@@ -50,8 +51,8 @@ pub(crate) struct Space {
     pub(super) replayed: Option<i64>,
     /// The compacted revision, and the smallest size of the store since that compaction.
     pub(super) lowest: (i64, u64),
-    /// The last entry that the leader had reported as applied at the last tick. Without such a report it
-    /// cannot be reached.
+    /// The last entry that the leader had reported as applied at the last tick. Without such a report
+    /// it cannot be reached.
     leader_reached: Index,
     /// While the store is full: the same when that began.
     full_until: Option<Index>,
@@ -103,14 +104,15 @@ impl Space {
         self.used(context) - context.state.store().as_view().history_size()
     }
 
-    /// Returns whether the next entry must wait for the sweep. A replay is faster than the clients
-    /// were, so it would otherwise pile up compacted history beyond the memory limit. An alarm keeps
-    /// the store from growing too, and lets deletes and reads continue.
-    pub(crate) fn waits_for_sweep(&self, context: &Context) -> bool {
+    /// Returns whether the `next` entry must wait for the sweep. A replay is faster than the clients
+    /// were, so its puts would otherwise pile up compacted history beyond the memory limit.
+    pub(crate) fn waits_for_sweep(&self, context: &Context, next: &Entry) -> bool {
+        let adds_data = |(header, request): (Header, Bytes)| quota_bytes(header.kind, &request) > 0;
         context.state.is_sweeping()
             && !context.state.is_applying()
             && !context.alarms().restrict(AlarmKind::NoSpace)
             && self.is_full(context)
+            && Header::decode(&next.payload).is_ok_and(adds_data)
     }
 
     fn is_full(&self, context: &Context) -> bool {

@@ -388,6 +388,29 @@ fn tombstones_beyond_the_quota_cost_no_history_until_a_put_needs_their_space() {
 }
 
 #[test]
+fn only_puts_wait_while_compacted_history_fills_the_store() {
+    let (mut cluster, leader) = cluster_with(1, QUOTA, 1 << 20);
+    cluster.budget.sweep_bytes = 1;
+    cluster.restart_all();
+    for number in 0..400 {
+        assert!(is_applied(&write(&mut cluster, leader, put(&format!("key {number:0100}"), ""))));
+    }
+    let all = DeleteRangeRequest { key: "key".into(), range_end: "kez".into(), prev_kv: false };
+    let delete = || Proposal::new(RequestKind::DeleteRange, &all);
+    write(&mut cluster, leader, delete());
+    let revision = cluster.contents(leader).0;
+    write(&mut cluster, leader, compact(revision, false));
+    assert!(is_applied(&write(&mut cluster, leader, delete())));
+    let waiting = cluster.put(leader, "small", "");
+    assert!(cluster.life(leader).published.view.size() > 100_000);
+    while cluster.reply(waiting).is_none() {
+        cluster.round(leader, Vec::new());
+        cluster.settle();
+    }
+    assert!(is_applied(cluster.reply(waiting).unwrap()) && cluster.alarmed.is_empty());
+}
+
+#[test]
 fn drained_store_accepts_puts_after_ten_seconds() {
     let (mut cluster, leader) = cluster_with(3, QUOTA, 20_000);
     fill(&mut cluster, leader);
