@@ -126,8 +126,12 @@ impl Space {
         context.has_quorum() && !is_behind && !context.state.is_sweeping()
     }
 
-    /// Returns whether an alarm of this member's quota would end now.
+    /// Returns whether an alarm of this member's quota would end now. A standby can skip no write, so
+    /// its alarm stays until there is space for the refused one.
     pub(super) fn clears(&self, context: &Context, alarm: Alarm) -> bool {
+        if !context.state.cluster().following.is_primary() {
+            return self.quota(context).has_freed(alarm, self.charged_bytes(context));
+        }
         clears(alarm, self.limits.quotas(), self.used(context), self.live(context))
     }
 

@@ -59,7 +59,7 @@ impl Quota {
     }
 
     /// Returns whether enough was freed, or the quota raised, since the `alarm` was raised.
-    fn has_freed(self, alarm: Alarm, store_bytes: u64) -> bool {
+    pub(super) fn has_freed(self, alarm: Alarm, store_bytes: u64) -> bool {
         let margin = self.0 / FREED_PART;
         // Otherwise the quota was lowered since, and even an empty store could keep the alarm.
         let is_of_this_quota = alarm.free_bytes_wanted <= self.0.saturating_add(margin);
