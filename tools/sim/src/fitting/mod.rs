@@ -242,6 +242,7 @@ mod tests {
     #[test]
     fn rules_hold_and_history_is_fitted() {
         let is_fitted = |seed: &u64| {
+            println!("seed {seed}");
             let rng = Rng::new(*seed, RngStream::Restores);
             World::new(rng, &mut Trace::new(false)).run_phases()
         };

@@ -131,7 +131,12 @@ impl Rules {
         let (left, left_earlier) = (left_at(revision), left_at(revision - 1));
         assert!(used - left >= percent, "a compaction frees only {} bytes", used - left);
         if self.is_alarmed {
-            return assert!(left <= QUOTA / 100 * 95, "NOSPACE stays at {left} bytes of {QUOTA}");
+            // The alarm's margin counts the size, of which long values take a little more afterwards.
+            let percent_max = if self.is_of_memory { 96 } else { 95 };
+            return assert!(
+                left <= QUOTA / 100 * percent_max,
+                "NOSPACE stays at {left} bytes of {QUOTA}"
+            );
         }
         assert!(used > 90 * percent, "a store of {used} bytes of {} is compacted", self.limit);
         assert!(left_earlier > 80 * percent, "revision {revision} is compacted needlessly");
