@@ -63,8 +63,15 @@ pub fn arrange(program: Command) -> Command {
         .mut_subcommands(|command| hide_if_offline(command, "", &flags).hide(true))
 }
 
-/// Adds a tip to the error of a command line whose `first` word is a flag of the server.
-pub fn suggest_server(mut error: clap::Error, first: &str) -> clap::Error {
+/// Adds a tip to the error of a command line whose `first` word is a flag of the server, or `restore`.
+pub fn add_tip(mut error: clap::Error, first: &str) -> clap::Error {
+    if first == "restore" {
+        // The similar name `recover` is for a lost quorum, and can lose acknowledged writes.
+        error.remove(ContextKind::SuggestedSubcommand);
+        let tip = "use `raft-kv backup restore` for an archive, `raft-kv snapshot restore` for a \
+                   snapshot, or `raft-kv setup install --restore` in a cluster from `setup`";
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
     let name = first.trim_start_matches('-').split('=').next().unwrap_or_default();
     let is_refused = matches!(
         error.get(ContextKind::InvalidArg),
@@ -146,6 +153,12 @@ mod tests {
     }
 
     #[test]
+    fn restore_suggests_the_commands_that_restore_and_not_recover() {
+        let error = add_tip(parse("restore").unwrap_err(), "restore").to_string();
+        assert!(error.contains("backup restore") && !error.contains("recover"), "{error}");
+    }
+
+    #[test]
     fn only_server_flags_without_a_command_suggest_the_server() {
         for (line, has_tip) in [
             ("--name m1", true),
@@ -154,7 +167,7 @@ mod tests {
             ("get --name m1", false),
             ("--discovery-srv=d get --nothing", false),
         ] {
-            let error = suggest_server(parse(line).unwrap_err(), line.split(' ').next().unwrap());
+            let error = add_tip(parse(line).unwrap_err(), line.split(' ').next().unwrap());
             assert_eq!(error.to_string().contains("`raft-kv server --"), has_tip, "{line}");
         }
     }

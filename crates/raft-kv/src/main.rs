@@ -168,7 +168,7 @@ fn main() -> ExitCode {
         .try_get_matches_from(cli::normalize(std::env::args_os()))
         .and_then(|matches| Program::from_arg_matches(&matches))
         .unwrap_or_else(|error| {
-            cli::exit_with_usage(&help::suggest_server(error, &first.to_string_lossy()))
+            cli::exit_with_usage(&help::add_tip(error, &first.to_string_lossy()))
         })
         .run(Program::command())
 }
