@@ -90,8 +90,8 @@ restore:
   # Existing PersistentVolumeClaim, and the path in it of a snapshot of etcd or Raft-KV.
   snapshotClaimName: ""
   snapshotPath: ""
-  # The revision is raised by this much, by default a billion, so that none is reused. 0 keeps the
-  # revision and the history, for a planned move whose snapshot has all writes.
+  # Raises the revision by this much, instead of to a value from the clock. 0 keeps the revision and
+  # the history, for a planned move whose snapshot has all writes.
   bumpRevision: ""
 
 # Objects for the Prometheus Operator, whose custom resources must be installed.

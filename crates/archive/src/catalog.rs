@@ -89,6 +89,25 @@ impl History {
         Some(self.get_base(newest).await.ok()?.manifest.authors())
     }
 
+    /// Returns whether authentication is on in the newest state. Reads no values.
+    ///
+    /// # Errors
+    /// When the newest base or a later segment cannot be read.
+    pub async fn ends_with_auth(&self) -> io::Result<bool> {
+        let catalog = self.listing(1, &mut |_, _, _| {}).await?;
+        let (Some(&base), Some(range)) = (catalog.bases.last(), catalog.ranges.last()) else {
+            return Ok(false);
+        };
+        let mut auth = self.get_base(base).await?.manifest.auth();
+        let note = |_, entries: &[raft::Entry]| {
+            // The log also has the changes that were refused.
+            entries.iter().filter_map(replica::auth_change).for_each(|it| _ = auth.apply(&it));
+            Ok(std::ops::ControlFlow::Continue(()))
+        };
+        self.read_entries(&catalog, base.index, range.last.index, note).await?;
+        Ok(auth.is_enabled())
+    }
+
     /// Returns whether the newest base is encrypted with an unknown key.
     ///
     /// # Errors

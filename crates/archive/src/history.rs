@@ -141,6 +141,19 @@ impl Archive {
         Ok(highest)
     }
 
+    /// Returns whether any history has a base.
+    ///
+    /// # Errors
+    /// When the archive cannot be listed.
+    pub async fn has_base(&self) -> io::Result<bool> {
+        for name in self.histories().await?.iter().rev() {
+            if self.history(name).has_base().await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Opens an archive and returns its highest revision, for a caller that can do without it.
     /// `report` is that of [`Archive::with_retries`].
     ///

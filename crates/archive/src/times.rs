@@ -48,6 +48,8 @@ struct Window {
     changes: Vec<(Index, Index)>,
     /// The entries from which on stamps tell nothing about earlier changes.
     breaks: Vec<Index>,
+    /// The entries of failovers, before which another cluster may have had writes.
+    failovers: Vec<Index>,
 }
 
 impl History {
@@ -155,6 +157,7 @@ fn spans(
 impl Window {
     fn note(&mut self, entry: &Entry, plausible: &RangeInclusive<u64>) {
         let index = entry.at.index;
+        self.failovers.extend(is_failover(entry).then_some(index));
         match (time_record(entry), self.changes.last_mut()) {
             (Some(record), _) if plausible.contains(&record.second) => {
                 let (index, revision) = (index.min(Index(record.index)), Revision(record.revision));
@@ -197,7 +200,8 @@ impl Window {
                 state.index < *last && Some(*first) <= undated_up_to
             };
             let changed = later.iter().map(|it| it.state).find(|it| it.revision > state.revision);
-            let jump = changed.filter(|it| is_failover(state.revision, it.revision));
+            let jump = changed
+                .filter(|it| self.failovers.iter().any(|at| state.index < *at && *at <= it.index));
             Some(if is_record && state.second == second {
                 Candidate::Proven(state)
             } else if let Some(jump) = jump {
@@ -262,13 +266,16 @@ mod tests {
         let bound =
             |revision, second| Bound { index: Index(second), revision: Revision(revision), second };
         let (before, after) = (bound(2, 10), bound(2 + replica::SKIPPED_REVISIONS, 30));
-        for (next, second, expected) in [
-            (bound(3, 30), 15, Candidate::Proven(before)),
-            (after, 10, Candidate::Proven(before)),
-            (after, 15, Candidate::Skipped(before, after)),
+        for (failover, second, expected) in [
+            (10, 15, Candidate::Proven(before)),
+            (31, 15, Candidate::Proven(before)),
+            (30, 10, Candidate::Proven(before)),
+            (30, 15, Candidate::Skipped(before, after)),
         ] {
-            let stamps = [before, bound(2, 20), next].map(|state| Stamp { state, is_record: true });
-            let window = Window { stamps: stamps.into(), ..Window::default() };
+            let stamps =
+                [before, bound(2, 20), after].map(|state| Stamp { state, is_record: true });
+            let failovers = vec![Index(failover)];
+            let window = Window { stamps: stamps.into(), failovers, ..Window::default() };
             assert!(window.candidates(second, None).eq([expected]), "{second}");
         }
     }

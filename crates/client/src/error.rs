@@ -225,7 +225,7 @@ fn is_unprocessed(error: &h2::Error) -> bool {
 /// Whether the server says that it did nothing, although its code alone leaves that open.
 pub(crate) fn had_no_effect(status: &Status) -> bool {
     // The first is said of what waited for a leader, and was given to none.
-    let refusals = [texts::NO_LEADER, texts::CATCHING_UP, texts::UNPROTECTED];
+    let refusals = [texts::NO_LEADER, texts::CATCHING_UP, texts::UNPROTECTED, texts::RESTORING];
     status.code() == Code::Unavailable && refusals.contains(&status.message())
 }
 

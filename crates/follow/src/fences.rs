@@ -32,7 +32,7 @@ async fn finish_promotions(member: &impl Member) -> Infallible {
         let is_open = |stage: Stage| stage != Stage::Following;
         let cluster = member.until(|it| it.following().stage().is_some_and(is_open)).await.cluster;
         let step = match cluster.following.standing_attempt() {
-            None => Step::TakeOver(true),
+            None => crate::state::failover(member, None),
             Some(attempt) => {
                 let ended = member.until(|it| {
                     it.following().stage() != Some(Stage::Promoting)

@@ -25,6 +25,9 @@ pub trait Member {
     /// Returns its state.
     fn state(&self) -> State;
 
+    /// Returns the [revision of its clock](replica::clock_revision).
+    fn clock_revision(&self) -> i64;
+
     /// Waits for a state in which the condition holds.
     async fn until(&self, holds: impl Fn(&State) -> bool) -> State;
 
@@ -81,6 +84,11 @@ impl State {
 pub(crate) async fn current(member: &impl Member) -> Result<State, Error> {
     member.catch_up().await.map_err(Error::of_own)?;
     Ok(member.state())
+}
+
+/// Returns the step of [`Following::failover`] for this moment.
+pub(crate) fn failover(member: &impl Member, session: Option<u64>) -> Step {
+    Following::failover(member.state().cluster.feature_level, member.clock_revision(), session)
 }
 
 /// Commits a step. Returns false if it was void.

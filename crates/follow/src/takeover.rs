@@ -9,7 +9,7 @@ use crate::host::{Host, Kind};
 use crate::limits::{lower_limits, warnings};
 use crate::rival_list;
 use crate::source::Source;
-use crate::state::{Progress, State, commit};
+use crate::state::{Progress, State, commit, failover};
 use decision::{Candidate, Check, Presence};
 use proto::follow::{RunRequest, StatusResponse};
 use replica::{Following, Stage, takeover_skip};
@@ -74,7 +74,7 @@ pub(crate) async fn take_over(
             loss(common)
         ));
     }
-    commit(host, Step::TakeOver(true)).await?;
+    commit(host, failover(host, None)).await?;
     // The leader does the rest.
     let state = host.until(|state| state.following().stage() != Some(Stage::TakingOver)).await;
     let kept = state.following().promoted_at();
@@ -86,7 +86,7 @@ async fn take_back(host: &impl Host, following: &Following, urls: &[String]) -> 
     if following.is_primary() {
         commit(host, Step::Fence(0)).await?;
     }
-    commit(host, Step::TakeBack(following.session)).await?;
+    commit(host, failover(host, Some(following.session))).await?;
     if !urls.is_empty() {
         rival_list::name(host, urls).await?;
     }

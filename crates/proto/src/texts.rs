@@ -14,6 +14,9 @@ pub const CATCHING_UP: &str = "etcdserver: member is catching up; ask another on
 pub const UNPROTECTED: &str = "raft-kv: this member serves no client, because --root-password is set \
     and authentication is off. Give that password to `raft-kv user add root`, or to `raft-kv user \
     passwd root` if root exists. Then run `raft-kv auth enable`. To stay open, restart the member without the setting";
+/// A restored cluster serves no keys yet.
+pub const RESTORING: &str = "raft-kv: this restored cluster serves no keys until a majority of its \
+    planned members has joined; see `raft-kv status`";
 /// A request is refused beyond a limit of load.
 pub const TOO_MANY_REQUESTS: &str = "etcdserver: too many requests";
 /// A write meets a NOSPACE alarm.

@@ -2,7 +2,7 @@
 
 use archive::{Archive, Catalog, History, Keys, Loaded, Location, Point, Query, Range, cluster_of};
 use cli::{Moment, Progress};
-use replica::Member;
+use replica::{Dataset, Member};
 use std::ffi::OsString;
 use std::io;
 use std::path::Path;
@@ -159,6 +159,25 @@ impl Source {
     /// Returns the highest revision of any history.
     pub async fn highest_revision(&self) -> Result<i64, String> {
         self.located(self.archive.highest_revision().await)
+    }
+
+    /// Returns whether a state lacks authentication, although its cluster has it in the newest state of
+    /// the archive that can be read.
+    pub async fn has_added_auth(&self, Dataset { auth, ancestry, .. }: &Dataset) -> bool {
+        if auth.is_enabled() {
+            return false;
+        }
+        for history in self.all().await.unwrap_or_default().iter().rev() {
+            let Some((later, _)) = history.authors().await else { continue };
+            if ancestry.id() == 0 || later.id() == 0 || later.includes(ancestry.id(), 0) {
+                // A corrupt end may hide the change.
+                return history
+                    .ends_with_auth()
+                    .await
+                    .unwrap_or(auth.user_names().next().is_some());
+            }
+        }
+        false
     }
 
     pub fn no_history(&self) -> String {

@@ -44,8 +44,8 @@ pub enum Command {
 Without --to-time and --to-revision, the newest state is restored. Give every member of a cluster
 the same point; a time such as `10m ago` names another one in each run.
 
-The revision is raised by 1000000000 and marked as compacted. --bump-revision=0 keeps the revision
-and the history.")]
+The revision is raised to a value from the clock, and marked as compacted. --bump-revision=0 keeps
+the revision and the history.")]
 pub struct Restore {
     #[command(flatten)]
     state: StateFlags,
@@ -99,7 +99,8 @@ fn restore(options: &Restore) -> Result<(), String> {
     let target = options.target.check()?;
     let (loaded, highest) = block_on(async {
         let source = options.state.archive.open()?.with_scratch(target.data_dir());
-        let loaded = options.state.load(&source).await?;
+        let mut loaded = options.state.load(&source).await?;
+        loaded.dataset.needs_auth = source.has_added_auth(&loaded.dataset).await;
         options.target.refuse_split(&loaded.members)?;
         Ok((loaded, source.highest_revision().await))
     })?;

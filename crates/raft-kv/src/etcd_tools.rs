@@ -112,7 +112,7 @@ impl Tool {
     fn renamed(self, mut command: clap::Command) -> clap::Command {
         let rename = |text: &StyledStr| {
             let text = text.to_string().replace("NAME.raft-kv", "NAME.etcd");
-            let text = text.replace("[default: 1000000000]", "[default: 0]");
+            let text = text.replace("[default: to the clock's revision]", "[default: 0]");
             text.replace("raft-kv server", "etcd").replace("raft-kv ", &format!("{} ", self.name()))
         };
         if let Some(usage) = command.get_overridden_usage().map(rename) {

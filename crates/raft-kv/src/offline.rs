@@ -7,4 +7,3 @@ pub mod kv_hash;
 pub mod recover;
 pub mod restore;
 pub mod snapshots;
-mod used_revisions;

@@ -101,6 +101,11 @@ impl Membership {
         self.is_voter(id) || self.learners.contains(&id)
     }
 
+    /// Counts the voters; in a joint membership, those of the smaller set.
+    pub fn voter_count(&self) -> usize {
+        self.voter_sets().map(<[NodeId]>::len).min().unwrap_or(0)
+    }
+
     /// Returns whether the members for which `holds` is true are a quorum.
     pub fn is_quorum(&self, holds: impl Fn(NodeId) -> bool) -> bool {
         self.voter_sets().all(|voters| {

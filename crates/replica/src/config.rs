@@ -22,6 +22,9 @@ pub struct Config {
     /// The list that this member was told when it joined, or has known before. While its own log has not come as far,
     /// that says who its peers are.
     pub known_members: Members,
+    /// The number of members that a restored cluster is to have; 0 if it waits for none. It accepts
+    /// writes only while a majority of them are its voters, until all have joined.
+    pub planned_members: usize,
     /// The length of a tick.
     pub tick: Duration,
     /// Timeout of requests, in ticks.

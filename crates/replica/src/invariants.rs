@@ -21,6 +21,8 @@ pub(crate) struct Facts {
     pub(crate) has_followed: bool,
     /// The last entry that has emptied a standby's store.
     pub(crate) discarded_at: u64,
+    /// Whether an entry is yet to raise the revision of a restored cluster.
+    pub(crate) is_revision_due: bool,
 }
 
 /// The facts after the round before, for some rules are about the change, and counts since the start.
@@ -49,7 +51,7 @@ impl Invariants {
         let grown = now.applied.0 - before.applied.0;
         let risen = (now.revision.0 - before.revision.0) as u64;
         // The timeline of a restored cluster begins with a checkpoint at any revision.
-        let is_beginning = before.applied == Index(0);
+        let is_beginning = before.applied == Index(0) || before.is_revision_due;
         assert!(
             is_beginning || now.has_followed || risen <= grown,
             "an entry makes one revision at most"

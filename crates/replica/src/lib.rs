@@ -76,13 +76,16 @@ mod space;
 mod state;
 
 pub use backup::founding::{Dataset, found_cluster};
-pub use backup::replay::{Replay, ReplayStart, changes_dataset, time_record};
+pub use backup::meeting::{Meeting, Neighbour, RestoredData, Waiting};
+pub use backup::replay::{
+    Replay, ReplayStart, auth_change, changes_dataset, is_failover, time_record,
+};
 pub use backup::source::{BackupFiles, BackupSource, CheckpointManifest};
 pub use checkpoint::chunk::{Chunk, ChunkId};
 pub use checkpoint::digests::{Divergence, StateDigest, Verdict};
 pub use checkpoint::files::{
     CheckpointFiles, CorruptValues, FileCheck, corrupt_values, inspect_checkpoints,
-    is_checkpoint_file, memory_of_newest, origin_of_newest, served_revision,
+    is_checkpoint_file, memory_of_newest,
 };
 pub use checkpoint::work::{
     CheckpointEvent, CheckpointWork, Misfit, Pace, Progress, RestoredState, Written,
@@ -137,11 +140,10 @@ pub use state::auth::{
 };
 pub use state::cluster::ClusterState;
 pub use state::cluster::alarms::{Alarm, AlarmCause, Alarms};
-pub use state::cluster::ancestry::{Ancestry, Kinship, Provenance};
+pub use state::cluster::ancestry::{Ancestry, Kinship};
 pub use state::cluster::following::steps::Parts;
 pub use state::cluster::following::{
-    Fenced, Following, Phase, SKIPPED_REVISIONS, STANDBYS_MAX, Stage, Standby, Tenure, is_failover,
-    takeover_skip,
+    Fenced, Following, Phase, STANDBYS_MAX, Stage, Standby, Tenure, takeover_skip,
 };
 pub use state::cluster::members::{MEMBERS_MAX, Member, MemberRefusal, Members, NoPeer};
 pub use state::cluster::times::{TimeSample, Times, plausible_seconds};
@@ -153,4 +155,7 @@ pub use state::feature_level::FeatureLevel;
 pub use state::frozen::FrozenState;
 pub use state::kind::RequestKind;
 pub use state::kv_hash::{Compaction, KvHash};
+pub use state::revisions::{
+    Fallback, FirstRevision, Raise, SKIPPED_REVISIONS, clock_revision, first_revision,
+};
 pub use state::unsupported::Unsupported;

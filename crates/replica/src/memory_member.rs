@@ -68,6 +68,7 @@ impl MemoryMember {
             checkpoint_bytes: 1000,
             space: SpaceLimits::default(),
             leader_priority: 0,
+            planned_members: 0,
             support: Support::LATEST,
         }
     }

@@ -1,5 +1,6 @@
 //! The state that a member publishes after each round.
 
+use crate::backup::meeting;
 use crate::health::cluster::{ClusterHealth, Observations, judge_cluster};
 use crate::members::upgrade::Upgrade;
 use crate::peer::log_identities::LogIdentities;
@@ -49,9 +50,8 @@ pub struct ReadState {
     pub shortage: Option<Shortage>,
     /// This member's knowledge of the history.
     pub history: HistoryState,
-    /// Whether clients may have changed keys, leases, users or settings since the founding or the
-    /// restore. It is also true if this member has loaded a later checkpoint.
-    pub may_have_writes: bool,
+    /// See [`Config::planned_members`](crate::Config::planned_members); 0 once all have joined.
+    pub planned_members: usize,
     /// This member's verdict on itself, and the health reports of its peers.
     pub health: Arc<Observations>,
     /// Whether this leader's log is about to be discarded, so that it should be uploaded at once.
@@ -77,6 +77,19 @@ pub struct HistoryState {
 }
 
 impl ReadState {
+    /// Returns whether the voters of a restored cluster are no majority of its planned members.
+    #[inline]
+    pub fn lacks_majority(&self) -> bool {
+        meeting::lacks_majority(self.planned_members, &self.membership)
+    }
+
+    /// Returns whether a restored cluster still lacks that majority, or its first revision. It then
+    /// serves no keys, expires no lease, and uploads nothing.
+    #[inline]
+    pub fn is_restoring(&self) -> bool {
+        self.cluster.is_revision_due || self.lacks_majority()
+    }
+
     /// Returns all that the store holds, whether readers may see it or not.
     pub fn stored(&self) -> &View {
         self.partial_copy.as_deref().unwrap_or(&self.view)

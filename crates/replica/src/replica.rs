@@ -8,6 +8,7 @@ mod publishing;
 mod time_records;
 mod values;
 
+use crate::backup::meeting;
 use crate::checkpoint::coordinator::Checkpoints;
 use crate::checkpoint::work::{CheckpointWork, RestoredState};
 use crate::config::{Config, Limits, RoundBudget};
@@ -154,6 +155,7 @@ impl Replica {
         };
         replica.timelines.note_logs(&mut replica.context);
         replica.timelines.supports = Arc::new([(id, config.support)].into());
+        replica.member_changes.planned = config.planned_members;
         replica.member_changes.note_counted(&mut replica.context, &mut replica.leases);
         replica.leases.restore(&replica.context);
         replica
@@ -324,12 +326,24 @@ impl Replica {
             waiting: self.waiting() as u64,
             has_followed: following.source != 0 || following.was_fenced,
             discarded_at: following.discarded_at,
+            is_revision_due: self.context.state.cluster().is_revision_due,
         };
         self.context.invariants.check(now);
     }
 
+    /// See [`ReadState::is_restoring`](crate::ReadState::is_restoring).
+    fn is_restoring(&self) -> bool {
+        self.context.state.cluster().is_revision_due || self.lacks_majority()
+    }
+
+    fn lacks_majority(&self) -> bool {
+        meeting::lacks_majority(self.member_changes.planned, &self.member_changes.counted)
+    }
+
     fn findings(&self) -> Findings {
         Findings {
+            lacks_members: self.lacks_majority()
+                || self.context.known_members().all.len() < self.member_changes.planned,
             capacity: self.space.capacity(&self.context),
             disk: self.space.disk.level(),
             is_undersized: self.space.shortage(&self.context, &self.checkpoints).is_some(),
@@ -359,6 +373,7 @@ impl Replica {
             self.propose(outbox);
             self.health.measure_lag(&mut self.context);
             self.reads.ask(&mut self.context.node);
+            self.leases.note_restoring(&self.context, self.is_restoring());
             self.leases.tend(&mut self.context, outbox);
             // No more than what is applied soon is taken out of the log.
             self.context.node.pause_apply(!self.committed.is_empty());

@@ -53,6 +53,8 @@ pub enum Reply {
     Alarmed(AlarmKind),
     /// Refused because the cluster follows another, or is fenced.
     NotPrimary,
+    /// Refused because the cluster [is restoring](crate::ReadState::is_restoring).
+    Restoring,
     /// A step of following was made for another state, and has changed no data.
     Void,
     /// Refused for lack of a permission, or because users or roles cannot change like that.

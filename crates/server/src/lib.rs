@@ -22,12 +22,13 @@ pub use base::version::API_VERSION;
 pub use base::{cluster, identity, urls};
 pub use datadir::exclusion::read as exclusion;
 pub use datadir::layout::DataDir;
-pub use datadir::old_directories;
 pub use datadir::rebuild::read_members_for_recovery;
+pub use datadir::restore_record::RestoreRecord;
 pub use datadir::scratch::cache as scratch_cache;
 pub use datadir::text_files::read_members;
 pub use member::new_cluster::{
-    check_all_stopped, force_new_cluster, running_members, unchecked_members,
+    check_all_stopped, clock_revision, force_new_cluster, running_members, unchecked_members,
+    unchecked_revision,
 };
 pub use member::restore::RestoreTarget;
 pub use member::run::run;

@@ -68,9 +68,12 @@ spec:
             {{- if ne (toString $bump) "" }}
             - --bump-revision={{ int64 $bump }}
             {{- end }}
-          {{- with include "raft-kv.archiveEnv" . | trim }}
-          env: {{- nindent 12 . }}
-          {{- end }}
+          env:
+            # An image of release 0.5.0 ignores this variable, but would refuse the flag.
+            - {name: ETCD_PLANNED_MEMBERS, value: {{ int .Values.replicas | quote }}}
+            {{- with include "raft-kv.archiveEnv" . | trim }}
+            {{- nindent 12 . }}
+            {{- end }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/raft-kv}

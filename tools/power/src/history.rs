@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 
 /// The prefix of the keys that a check writes. Each is written once, and takes one revision.
 const PROBE: &str = "probe/";
+/// Only a forced cluster has higher revisions.
+const RAISED: i64 = 1_000_000_000;
 
 /// The revision and the digest of each key's value.
 type State = BTreeMap<Bytes, (i64, u64)>;
@@ -86,7 +88,13 @@ impl History {
         let found = State::from_iter(
             kvs.into_iter().map(|kv| (kv.key, (kv.mod_revision, digest(&kv.value)))),
         );
-        let expected = self.state_at(revision - probes.len() as i64)?;
+        let last = revision - probes.len() as i64;
+        let has_write = |revision| self.0.borrow().contains_key(&revision);
+        // A cluster that is forced again has a later revision, which would hide that loss.
+        let is_lost =
+            probes.is_empty() && promised > RAISED && has_write(promised) && !has_write(last);
+        require(!is_lost, format!("revision {promised} is lost; it has {revision}"))?;
+        let expected = self.state_at(last)?;
         if let Some(key) =
             found.keys().chain(expected.keys()).find(|it| found.get(*it) != expected.get(*it))
         {
@@ -152,11 +160,12 @@ impl History {
 
     fn state_at(&self, revision: i64) -> Result<State> {
         let (changes, mut state) = (self.0.borrow(), State::new());
-        // A forced cluster skips a billion revisions.
-        let (mut written, count) = (changes.range(..=revision), revision % 1_000_000_000);
-        for number in 2..=count {
-            let next = written.next().filter(|(at, _)| *at % 1_000_000_000 == number);
-            let (&at, change) = next.ok_or(format!("no client has written revision {number}"))?;
+        // A forced cluster begins with all earlier writes, at a revision that no client has written.
+        let is_first = revision > RAISED && !changes.contains_key(&revision);
+        let written = changes.range(..=if is_first { RAISED } else { revision });
+        let is_whole = revision > RAISED || written.clone().count() as i64 == revision - 1;
+        require(is_whole, format!("no client has written a revision up to {revision}"))?;
+        for (&at, change) in written {
             match change {
                 Change::Put(key, digest) => _ = state.insert(key.clone(), (at, *digest)),
                 Change::DeletePrefix(prefix) => {

@@ -31,11 +31,11 @@ pub trait Member {
     /// # Errors
     /// Those of [`Archive::open`].
     fn archive(&self) -> LocalBoxFuture<'_, io::Result<Archive>>;
-    /// Decides whether it may begin an archive history.
+    /// Decides whether it may begin an archive history, in an archive that `is_empty` or not.
     ///
     /// # Errors
     /// The reason why it may not.
-    fn check_new_history(&self) -> io::Result<()> {
+    fn check_new_history(&self, _is_empty: bool) -> io::Result<()> {
         Ok(())
     }
     /// Returns its state, which must not be held across a wait.
@@ -95,6 +95,7 @@ pub(super) fn leads(member: &dyn Member) -> bool {
     let state = member.state();
     state.status.leader == Some(state.status.id)
         && state.cluster.feature_level >= FeatureLevel::TIMES
+        && !state.is_restoring()
 }
 
 /// Returns the last entry that has emptied the member's store. No history continues past it.

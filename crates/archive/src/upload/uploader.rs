@@ -165,7 +165,7 @@ async fn begin_history(
     has_uploaded: bool,
 ) -> io::Result<(History, Tail)> {
     confirm_leadership(member).await;
-    member.check_new_history()?;
+    member.check_new_history(!archive.has_base().await?)?;
     let (mark, archived) = {
         let state = member.state();
         (state.logs.lineage.at(state.status.applied), state.cluster.archived)

@@ -348,6 +348,7 @@ impl SimHost {
 fn state_of(machine: &Machine, members: &Members) -> State {
     let cluster = ClusterState {
         member_key: Default::default(),
+        is_revision_due: false,
         feature_level: machine.level,
         members: members.clone(),
         alarms: machine.alarms.clone(),

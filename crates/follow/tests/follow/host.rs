@@ -75,6 +75,10 @@ impl Member for SimHost {
         self.own().published.borrow().clone()
     }
 
+    fn clock_revision(&self) -> i64 {
+        self.world.clock_revision()
+    }
+
     async fn until(&self, holds: impl Fn(&State) -> bool) -> State {
         let member = self.own();
         member.until(|| holds(&member.published.borrow())).await;

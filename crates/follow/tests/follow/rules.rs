@@ -128,7 +128,7 @@ impl World {
                 self.rules.borrow_mut().users_at_cutover = revision;
             }
             Step::Promote(_) => self.check_promotion(&own),
-            Step::TakeOver(_) if own.following.is_primary() => self.check_takeover(&own),
+            Step::Failover(_) if own.following.is_primary() => self.check_takeover(&own),
             _ => {}
         }
     }
@@ -226,9 +226,9 @@ impl World {
             Step::NoteUserChange(_) if was_promoting => "change of users undoes a promotion",
             Step::Abort(_) => "promotion is undone",
             Step::Promote(_) => "promoted",
-            Step::TakeOver(_) if !after.is_primary() => "takeover needs several entries",
-            Step::TakeOver(_) if before.is_copying() => "takeover during a second copy",
-            Step::TakeOver(_) => "taken over",
+            Step::Failover(_) if !after.is_primary() => "takeover needs several entries",
+            Step::Failover(_) if before.is_copying() => "takeover during a second copy",
+            Step::Failover(_) => "taken over",
             _ => return,
         });
     }

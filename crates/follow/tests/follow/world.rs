@@ -87,6 +87,11 @@ pub fn ms(milliseconds: u64) -> Duration {
 }
 
 impl World {
+    /// Days pass for this clock in a few seconds, as they would between two disasters.
+    pub fn clock_revision(&self) -> i64 {
+        1_000_000_000_000 + self.began.elapsed().as_millis() as i64 * 10_000_000
+    }
+
     fn new(seed: u64, release: Release, reached: Reached) -> World {
         World {
             source: RefCell::new(Source::new(release)),

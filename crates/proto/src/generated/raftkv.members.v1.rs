@@ -54,19 +54,24 @@ pub struct HealthReport {
     /// 0.4.0 sends neither this field nor the later ones.
     #[prost(uint64, tag = "9")]
     pub term: u64,
-    /// The identity of the history from which the data was last taken, as by a
-    /// restore; 0 if it had none, as in a snapshot of etcd.
-    #[prost(fixed64, tag = "10")]
-    pub origin_history: u64,
-    /// The revision at which it was taken; 0 without an identity.
-    #[prost(int64, tag = "11")]
-    pub origin_revision: i64,
-    /// Whether no client has changed anything since that restore.
-    #[prost(bool, tag = "12")]
-    pub is_as_restored: bool,
-    /// The revision to which a restore has last raised the store, or 0.
-    #[prost(int64, tag = "13")]
-    pub bump_revision: i64,
+    /// Absent unless the cluster was restored.
+    #[prost(message, optional, tag = "14")]
+    pub restore: ::core::option::Option<Restore>,
+    /// Whether the member still waits for a majority of the planned members.
+    #[prost(bool, tag = "15")]
+    pub lacks_majority: bool,
+}
+/// The restore with which a cluster began.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Restore {
+    /// The revision and the digest of the restored data.
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    #[prost(fixed64, tag = "2")]
+    pub digest: u64,
+    /// The number of members that the cluster is to have; 0 once all have joined.
+    #[prost(uint32, tag = "3")]
+    pub planned_members: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MemberHealth {
@@ -125,6 +130,9 @@ pub struct JoinResponse {
     pub leaving: ::prost::alloc::vec::Vec<Member>,
     #[prost(uint64, repeated, tag = "7")]
     pub removed: ::prost::alloc::vec::Vec<u64>,
+    /// Absent unless the cluster was restored.
+    #[prost(message, optional, tag = "8")]
+    pub restore: ::core::option::Option<Restore>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Member {

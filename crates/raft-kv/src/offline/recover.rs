@@ -6,8 +6,7 @@ mod plan;
 mod report;
 mod timelines;
 
-use super::restore::DEFAULT_BUMP;
-use super::used_revisions;
+use super::restore::known_revision;
 use crate::archive_source::ArchiveFlags;
 use crate::interrupt::Interrupt;
 use crate::runtime::block_on;
@@ -44,8 +43,9 @@ pub struct Options {
     #[arg(long, requires = "new_cluster")]
     discard_readable_data: bool,
     /// Raise the revision by this much and compact there; 0 keeps the revision and the history
-    #[arg(long, requires = "new_cluster", value_name = "REVISIONS", default_value_t = DEFAULT_BUMP)]
-    bump_revision: u64,
+    /// [default: to the clock's revision]
+    #[arg(long, requires = "new_cluster", value_name = "REVISIONS")]
+    bump_revision: Option<u64>,
     #[command(flatten)]
     archive: ArchiveFlags,
 }
@@ -80,7 +80,7 @@ fn recover(options: &Options) -> Result<(), String> {
         print(format!("Warning: {warning}."));
     }
     let losses = losses.into_iter().map(|it| report::of_loss(it, best, &survivors));
-    let Forced { kept, first } = match action {
+    let Forced { kept, first, fallback } = match action {
         Action::Compare => {
             losses.for_each(print);
             print("Nothing was changed. Add --new-cluster to make it the only member of a new cluster.".to_owned());
@@ -102,6 +102,7 @@ fn recover(options: &Options) -> Result<(), String> {
          usual. Then let the other members join without their data: with `raft-kv setup install`, or \
          with an empty --data-dir and --join."
     ));
+    fallback.into_iter().for_each(|it| print(format!("Warning: {it}.")));
     if first > kept {
         print(format!("The revision is now {first}, and all earlier ones are compacted."));
     }
@@ -136,9 +137,13 @@ fn force(
         print(format!("discarded entry {index} and all later ones, because it needs a lost value"));
     };
     let on_loss = accepts_loss.then_some(&on_loss as _);
+    let archived = match options.bump_revision {
+        None => known_revision(block_on(options.archive.highest_revision(true))),
+        Some(_) => 0,
+    };
     // Even the directory of an intact sole voter may be a copy that lacks later writes.
-    let used = used_revisions::highest(best.path, block_on(options.archive.highest_revision(true)));
-    let bump = Bump { revisions: Some(options.bump_revision), used, ..Bump::default() };
+    let bump =
+        Bump { revisions: options.bump_revision, archived, is_behind: true, ..Bump::default() };
     // An exit from here on could leave files of root's, which the member cannot open.
     Interrupt::catch()?;
     let forced =

@@ -1,21 +1,22 @@
 //! The second half of every restore: the flags that describe the new member, and its directory.
 
-use super::used_revisions::{self, Used};
 use crate::container::data_directory;
 use crate::interrupt::Interrupt;
 use crate::trial::Trial;
 use cli::Progress;
-use replica::{Dataset, Member};
+use replica::{
+    Dataset, FirstRevision, MEMBERS_MAX, Member, Raise, SKIPPED_REVISIONS, first_revision,
+};
 use rustix::process::geteuid;
 use server::settings::flags::ETCD_INITIAL_CLUSTER;
-use server::{RestoreTarget, ServerName, old_directories};
+use server::{RestoreRecord, RestoreTarget, ServerName, clock_revision};
 use std::io;
 use std::path::Path;
 use store::Revision;
 
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
-/// The revisions that a restore skips by default.
-pub const DEFAULT_BUMP: u64 = replica::SKIPPED_REVISIONS as u64;
+const DEFAULT_NAME: &str = "default";
+const DEFAULT_TOKEN: &str = "etcd-cluster";
 
 /// The member whose data directory is written. The flags are etcdutl's.
 #[derive(Debug, clap::Args)]
@@ -23,20 +24,25 @@ pub struct Target {
     /// Path of the new data directory, which must be empty or missing [default: NAME.raft-kv]
     #[arg(long, value_name = "PATH")]
     data_dir: Option<String>,
-    /// Name of this member, as listed in --initial-cluster
-    #[arg(long, default_value = "default")]
-    name: String,
+    /// Name of this member, as listed in --initial-cluster [default: default]
+    #[arg(long)]
+    name: Option<String>,
     /// All members of the restored cluster, as `name=url,...` [default: only this member]
     #[arg(long, value_name = "MEMBERS")]
     initial_cluster: Option<String>,
-    /// Token that gives clusters with the same peer URLs different IDs
-    #[arg(long, value_name = "TOKEN", default_value = "etcd-cluster")]
-    initial_cluster_token: String,
-    /// URLs at which peers reach this member
-    #[arg(long, value_name = "URLS", default_value = DEFAULT_PEER_URL)]
-    initial_advertise_peer_urls: String,
-    /// Raise the revision by this much, so that none is reused; 0 keeps the revision and the history,
-    /// for a planned move [default: 1000000000]
+    /// Token that gives clusters with the same peer URLs different IDs [default: etcd-cluster]
+    #[arg(long, value_name = "TOKEN")]
+    initial_cluster_token: Option<String>,
+    #[arg(long, value_name = "URLS",
+        help = format!("URLs at which peers reach this member [default: {DEFAULT_PEER_URL}]"))]
+    initial_advertise_peer_urls: Option<String>,
+    /// Number of members that the cluster will have; it serves keys once a majority of them has joined
+    /// [default: $ETCD_PLANNED_MEMBERS, or else this member and the others in its --join]
+    #[arg(long, value_name = "COUNT", value_parser = planned_members(),
+        env = "ETCD_PLANNED_MEMBERS", hide_env = true)]
+    planned_members: Option<usize>,
+    /// Raise the revision by this much; 0 keeps the revision and the history, for a planned move
+    /// [default: to the clock's revision]
     #[arg(long, value_name = "REVISIONS")]
     bump_revision: Option<u64>,
     /// Compact the history at the raised revision, which cancels old watchers
@@ -56,9 +62,6 @@ pub struct Target {
 /// The hidden flags with which `setup install` restores.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct SetupFlags {
-    /// The caller tells the operator how the other members join
-    #[arg(long, hide = true)]
-    pub of_setup: bool,
     /// Begin fenced
     #[arg(long, hide = true)]
     pub fenced: bool,
@@ -70,14 +73,29 @@ pub struct SetupFlags {
 /// A target whose flags are valid, and whose directory was empty.
 pub struct CheckedTarget {
     member: RestoreTarget,
-    bump: u64,
-    /// Whether the operator has chosen it, and not the defaults of etcd's tools.
-    is_bump_given: bool,
+    /// The operator's or etcd's choice; `None` follows the clock.
+    bump: Option<u64>,
+    /// Whether the defaults of etcd's tools keep the revision.
+    is_kept_by_default: bool,
+    planned: Option<usize>,
     trial: Option<Trial>,
     setup: SetupFlags,
 }
 
+/// Returns the parser of `--planned-members`.
+pub fn planned_members() -> clap::builder::RangedU64ValueParser<usize> {
+    (1..=MEMBERS_MAX as u64).into()
+}
+
 impl Target {
+    fn name(&self) -> &str {
+        self.name.as_deref().unwrap_or(DEFAULT_NAME)
+    }
+
+    fn peer_urls(&self) -> &str {
+        self.initial_advertise_peer_urls.as_deref().unwrap_or(DEFAULT_PEER_URL)
+    }
+
     /// Gives the flags the defaults of etcd's tools.
     pub fn use_defaults_of_etcd(&mut self) {
         self.is_of_etcd = true;
@@ -90,12 +108,12 @@ impl Target {
             absolute --data-dir that is empty and on a volume";
         let in_image = match self.data_dir.as_deref() {
             Some(path) if path.is_empty() || Path::new(path).is_absolute() => None,
-            given => data_directory::resolve(server, given.unwrap_or_default(), &self.name)
+            given => data_directory::resolve(server, given.unwrap_or_default(), self.name())
                 .map_err(|_| unclear)?,
         };
         Ok(in_image
             .or(self.data_dir.clone())
-            .unwrap_or_else(|| server.default_data_dir(&self.name)))
+            .unwrap_or_else(|| server.default_data_dir(self.name())))
     }
 
     /// Keeps the revision and the history in a trial, unless a flag raises it.
@@ -110,40 +128,52 @@ impl Target {
     /// # Errors
     /// The cause, and what to do.
     pub fn check(&self) -> Result<CheckedTarget, String> {
-        let bump = self.bump_revision.unwrap_or(if self.is_of_etcd { 0 } else { DEFAULT_BUMP });
-        if self.mark_compacted.unwrap_or(!self.is_of_etcd && bump > 0) != (bump > 0) {
+        let bump = self.bump_revision.or(self.is_of_etcd.then_some(0));
+        let raises = bump != Some(0);
+        if self.mark_compacted.unwrap_or(!self.is_of_etcd && raises) != raises {
             return Err(
                 "--mark-compacted and a --bump-revision above 0 need each other; give both \
                         or neither"
                     .to_owned(),
             );
         }
-        let is_bump_given = self.bump_revision.is_some();
-        if self.trial {
-            let trial = Trial::new(self.data_dir.as_deref())?;
-            return Ok(CheckedTarget {
-                member: RestoreTarget::new(trial.restore_flags())?,
-                bump,
-                is_bump_given,
-                trial: Some(trial),
-                setup: SetupFlags::default(),
-            });
+        let trial = self.trial.then(|| Trial::new(self.data_dir.as_deref())).transpose()?;
+        let flags = trial.as_ref().map_or_else(|| self.member_flags(), |it| Ok(it.restore_flags()));
+        Ok(CheckedTarget {
+            member: RestoreTarget::new(flags?)?,
+            bump,
+            is_kept_by_default: self.bump_revision.is_none() && self.is_of_etcd,
+            planned: if self.trial { Some(1) } else { self.planned_members },
+            setup: if self.trial { SetupFlags::default() } else { self.setup.clone() },
+            trial,
+        })
+    }
+
+    /// Returns the flags of the member. Refuses a variable that the member would read in place of an
+    /// absent flag, because it would then look for another directory, or be another member.
+    fn member_flags(&self) -> Result<Vec<String>, String> {
+        let (data_dir, urls) = (self.data_dir()?, self.peer_urls());
+        let alone = Vec::from_iter(urls.split(',').map(|url| format!("{}={url}", self.name())));
+        let mut flags = Vec::new();
+        for (flag, given, default) in [
+            ("data-dir", self.data_dir.as_ref().map(|_| &data_dir), data_dir.as_str()),
+            ("name", self.name.as_ref(), DEFAULT_NAME),
+            ("initial-cluster", self.initial_cluster.as_ref(), &alone.join(",")),
+            ("initial-cluster-token", self.initial_cluster_token.as_ref(), DEFAULT_TOKEN),
+            ("initial-advertise-peer-urls", self.initial_advertise_peer_urls.as_ref(), urls),
+        ] {
+            let variable = format!("ETCD_{}", flag.to_ascii_uppercase().replace('-', "_"));
+            let differs =
+                std::env::var_os(&variable).is_some_and(|it| !it.is_empty() && it != default);
+            if given.is_none() && differs {
+                return Err(format!(
+                    "{variable} is set, but a restore reads only flags; pass --{flag}=\"${variable}\", \
+                     or another value. Nothing was changed"
+                ));
+            }
+            flags.push(format!("--{flag}={}", given.map_or(default, String::as_str)));
         }
-        warn_of_variable("data-dir", self.data_dir.as_deref());
-        let data_dir = format!("--data-dir={}", self.data_dir()?);
-        let flags = [
-            ("name", Some(&self.name)),
-            ("initial-cluster", self.initial_cluster.as_ref()),
-            ("initial-cluster-token", Some(&self.initial_cluster_token)),
-            ("initial-advertise-peer-urls", Some(&self.initial_advertise_peer_urls)),
-        ];
-        for (name, value) in flags {
-            warn_of_variable(name, value.map(String::as_str));
-        }
-        let flags =
-            flags.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?)));
-        let member = RestoreTarget::new(flags.chain([data_dir]).collect())?;
-        Ok(CheckedTarget { member, bump, is_bump_given, trial: None, setup: self.setup.clone() })
+        Ok(flags)
     }
 
     /// Lets only one of the old `members` become a cluster of its own
@@ -153,10 +183,10 @@ impl Target {
     /// # Errors
     /// When this is another of those members, by its name or else by its peer URL.
     pub fn refuse_split(&self, members: &[Member]) -> Result<(), String> {
-        let urls = Vec::from_iter(self.initial_advertise_peer_urls.split(','));
+        let urls = Vec::from_iter(self.peer_urls().split(','));
         // The default URL stands for no member, so a restore without flags always works.
         let is_given = |url: &String| url != DEFAULT_PEER_URL && urls.contains(&url.as_str());
-        let own = (members.iter().find(|it| it.name == self.name))
+        let own = (members.iter().find(|it| it.name == self.name()))
             .or_else(|| members.iter().find(|it| it.peer_urls.iter().any(is_given)));
         let Some(Member { name, .. }) = own else { return Ok(()) };
         let names = Vec::from_iter(members.iter().map(|it| it.name.as_str()));
@@ -176,9 +206,13 @@ impl Target {
 
 impl CheckedTarget {
     /// Returns a target whose revision is raised as in a restore of a backup.
-    pub fn bumped(member: RestoreTarget, bump: Option<u64>, setup: SetupFlags) -> CheckedTarget {
-        let (bump, is_bump_given) = (bump.unwrap_or(DEFAULT_BUMP), bump.is_some());
-        CheckedTarget { member, bump, is_bump_given, trial: None, setup }
+    pub fn bumped(
+        member: RestoreTarget,
+        (bump, planned): (Option<u64>, usize),
+        setup: SetupFlags,
+    ) -> CheckedTarget {
+        let planned = Some(planned);
+        CheckedTarget { member, bump, is_kept_by_default: false, planned, trial: None, setup }
     }
 
     /// Returns the data directory, which may not exist yet.
@@ -186,9 +220,9 @@ impl CheckedTarget {
         self.member.data_dir()
     }
 
-    /// Returns whether the revision is raised, so that clients of the old cluster notice the restore.
-    pub fn is_bumped(&self) -> bool {
-        self.bump > 0 && self.trial.is_none()
+    /// Returns whether the restore is a rehearsal.
+    pub fn is_trial(&self) -> bool {
+        self.trial.is_some()
     }
 
     /// Writes the data directory, and reports the result and its `time` on standard error. A trial is
@@ -202,20 +236,23 @@ impl CheckedTarget {
         time: &str,
         archived: Result<i64, String>,
     ) -> Result<(), String> {
+        dataset.needs_auth &= self.trial.is_none();
         report_state(&dataset, time);
         let (found, keys) = (dataset.store.revision(), dataset.store.as_view().keys());
+        let record = RestoreRecord { data: dataset.identity(), planned: self.planned };
+        self.member.record = self.trial.is_none().then_some(record);
         dataset.ancestry.refound(found.0, self.trial.is_some());
         dataset.is_fenced = self.setup.fenced;
         // A restore of a detached copy counts as detached only while it lists no standby.
         if !self.setup.fenced && !dataset.ancestry.is_independent() {
             dataset.expect_standbys(&self.setup.partner);
         }
-        if self.bump > 0 {
-            let bump = self.bump_beyond_used(found.0, archived)?;
-            dataset.store = (dataset.store.bumped(bump))
+        let first = self.choose_revision(&mut dataset, archived)?;
+        if self.bump != Some(0) {
+            dataset.store = (dataset.store.bumped(first.abs_diff(found.0)))
                 .ok_or("the revision would be too large; choose a smaller --bump-revision")?;
         }
-        let (revision, interrupt) = (dataset.store.revision(), Interrupt::catch()?);
+        let (outcome, interrupt) = (self.describe_revision(found, &dataset), Interrupt::catch()?);
         if let Some(trial) = self.trial.take() {
             write_directory(&self.member, dataset, &interrupt)?;
             return trial.serve(&interrupt);
@@ -226,34 +263,34 @@ impl CheckedTarget {
                  `raft-kv follow promote --source-lost --force --old-primary=URLS` after the start.",
             );
         }
+        if dataset.needs_auth {
+            cli::print_error(
+                "The cluster has turned authentication on since this state. The member therefore \
+                 starts only with a root password, or after you have deleted its file NEEDS_AUTH.",
+            );
+        }
         write_directory(&self.member, dataset, &interrupt)?;
-        self.report(keys, found, revision);
+        self.report(keys, found, &outcome);
         Ok(())
     }
 
-    fn report(&self, keys: u64, found: Revision, revision: Revision) {
+    fn report(&self, keys: u64, found: Revision, outcome: &str) {
         let (path, cluster) = (self.member.data_dir().display(), self.member.cluster());
         cli::print_error(format_args!(
             "Restored {keys} keys at revision {found} into {path}, as member {} of cluster {}.",
             cluster.own, cluster.id
         ));
-        cli::print_error(if self.bump > 0 {
-            format!("The revision is now {revision}, and all earlier ones are compacted.")
-        } else if self.is_bump_given {
-            format!(
-                "The revision stays at {found}, so any later revisions of the source will be reused."
-            )
-        } else {
-            format!(
-                "Warning: revisions after {found} will be reused. Watchers and caches that have seen \
-                 them, such as those of Kubernetes, miss changes without an error. Unless the source \
-                 had no later writes, restart all clients, or restore with \
-                 --bump-revision=1000000000 --mark-compacted."
-            )
-        });
+        cli::print_error(outcome);
+        if let Some(planned @ 2..) = self.planned {
+            cli::print_error(format_args!(
+                "The cluster serves keys once {} of its {planned} planned members have joined.",
+                planned / 2 + 1
+            ));
+        }
         cli::print_error(match cluster.first.len() {
-            1 if self.setup.of_setup => return,
-            1 => "Warning: this is a cluster of one member. Let further members join it. Members that \
+            1 if self.planned.is_some() => return,
+            1 => "Warning: this is a cluster of one member. Let further members join it. If its \
+                  --join names others, it serves keys only once a majority has joined. Members that \
                   are restored separately form one cluster only if each gets the same --initial-cluster."
                 .to_owned(),
             count => format!(
@@ -263,34 +300,59 @@ impl CheckedTarget {
         });
     }
 
-    /// Returns the revisions to add to the `found` one. A sole member passes the highest
-    /// revision that it finds. Several members must agree without meeting, so each only checks.
-    fn bump_beyond_used(&self, found: i64, archived: Result<i64, String>) -> Result<u64, String> {
-        if self.trial.is_some() {
-            return Ok(self.bump);
+    fn describe_revision(&self, found: Revision, dataset: &Dataset) -> String {
+        let revision = dataset.store.revision();
+        let raised = format!("The revision is now {revision}, and all earlier ones are compacted.");
+        match (revision > found, dataset.is_revision_due) {
+            (true, true) if self.planned.is_some() => {
+                format!("{raised} It rises again when the cluster begins to serve.")
+            }
+            (true, _) => raised,
+            (false, true) => {
+                "The members raise the revision when they begin to serve, and compact all \
+                              earlier ones."
+                    .to_owned()
+            }
+            (false, false) if self.is_kept_by_default => format!(
+                "Warning: revisions after {found} will be reused. Watchers and caches that have seen \
+                 them, such as those of Kubernetes, miss changes without an error. Unless the source \
+                 had no later writes, restart all clients, or restore with `raft-kv snapshot \
+                 restore`, or with --bump-revision=1000000000 --mark-compacted."
+            ),
+            (false, false) => format!(
+                "The revision stays at {found}, so any later revisions of the source will be reused."
+            ),
         }
-        let cluster = self.member.cluster();
-        if cluster.first.len() == 1 {
-            let used = used_revisions::highest(self.data_dir(), archived);
-            return Ok(self.bump.max(bump_past(used, found, self.bump.min(DEFAULT_BUMP))));
+    }
+
+    /// Returns the revision of the first checkpoint.
+    fn choose_revision(
+        &self,
+        dataset: &mut Dataset,
+        archived: Result<i64, String>,
+    ) -> Result<i64, String> {
+        let (kept, founders) = (dataset.store.revision().0, self.member.cluster().first.len());
+        if let Some(revisions) = self.bump {
+            return Ok(first_revision(kept, 0, Raise::By(revisions)).revision);
         }
-        let (own, archived) = (cluster.identity(), Used::in_archive(archived));
-        // The other members of this restore may be on this machine, or may be archiving already.
-        let is_older = |it: wal::Identity| it.cluster != own.cluster || it.member == own.member;
-        let reused = old_directories::reused_from(found, found.saturating_add_unsigned(self.bump));
-        let is_reached = |it: &Used| it.revision >= reused;
-        let in_archive = Some(archived).filter(|it| is_reached(it) && !self.is_late());
-        match used_revisions::near(self.data_dir(), is_older).filter(is_reached).max(in_archive) {
-            None => Ok(self.bump),
-            Some(used) => Err(format!(
-                "{} has reached revision {}, so this restore could reuse revisions, and watchers \
-                 would miss changes. Restore every member with --bump-revision={} \
-                 --mark-compacted, including any that is already restored. Nothing was changed",
-                used.place(),
-                used.revision,
-                bump_past(used.revision, found, DEFAULT_BUMP)
-            )),
+        let (members, archived) = ((founders, self.planned), known_revision(archived));
+        let Some(FirstRevision { revision, fallback }) =
+            dataset.plan_revision(members, clock_revision(), archived)
+        else {
+            return Ok(kept);
+        };
+        // Below the feature level of the entry, several members cannot agree to pass the archive.
+        if founders > 1 && archived >= revision - SKIPPED_REVISIONS / 2 && !self.is_late() {
+            return Err(format!(
+                "the archive has reached revision {archived}, so this restore could reuse revisions, \
+                 and watchers would miss changes. Restore every member with --bump-revision={}, \
+                 including any that is already restored. Nothing was changed",
+                ((archived - kept + SKIPPED_REVISIONS / 2) / SKIPPED_REVISIONS + 1)
+                    * SKIPPED_REVISIONS
+            ));
         }
+        fallback.into_iter().for_each(|it| cli::print_error(format_args!("Warning: {it}.")));
+        Ok(revision)
     }
 
     /// Returns whether the other members may have begun without this one. If a member responds at this
@@ -302,24 +364,13 @@ impl CheckedTarget {
     }
 }
 
-/// Returns the multiple of `step` that raises `found` beyond `used` by more than half a step, which
-/// covers the writes after that checkpoint or upload.
-///
-/// Members that are restored separately find slightly different values of `used`, and must agree.
-/// Those values lie at or just above a multiple, so rounding up would separate them.
-fn bump_past(used: i64, found: i64, step: u64) -> u64 {
-    let ahead = used.max(found).abs_diff(found);
-    ((ahead + step / 2) / step + 1) * step
-}
-
-/// Warns if the server's variable for a flag has another value than the restore uses.
-fn warn_of_variable(flag: &str, used: Option<&str>) {
-    let variable = format!("ETCD_{}", flag.to_ascii_uppercase().replace('-', "_"));
-    if std::env::var(&variable).is_ok_and(|it| !it.is_empty() && Some(it.as_str()) != used) {
-        cli::print_error(format_args!(
-            "Warning: a restore ignores {variable}; to use it, pass --{flag}=\"${variable}\"."
-        ));
-    }
+/// Returns the archive's highest revision. An archive that cannot be listed must not prevent a restore
+/// from other data, so that is only reported.
+pub fn known_revision(archived: Result<i64, String>) -> i64 {
+    let warn = |error: &String| {
+        cli::print_error(format_args!("Warning: {}.", server::unchecked_revision(error)));
+    };
+    archived.inspect_err(warn).unwrap_or(0)
 }
 
 /// Gives the `files` that root has written to the owner of their folder or data directory, durably.
@@ -342,13 +393,13 @@ pub fn give_to_owner(files: &Path, data_dir: &Path) -> io::Result<()> {
 }
 
 /// Prints the facts by which a user can tell whether a state is the right one.
-pub fn report_state(Dataset { store, auth, .. }: &Dataset, time: &str) {
+pub fn report_state(Dataset { store, auth, needs_auth, .. }: &Dataset, time: &str) {
     let (revision, keys) = (store.revision(), store.as_view().keys());
     let authentication = if auth.is_enabled() { "on" } else { "off" };
     cli::print_error(format_args!(
         "The state of {time} has revision {revision} and {keys} keys; authentication is {authentication}."
     ));
-    if !auth.is_enabled() && auth.user_names().next().is_some() {
+    if !auth.is_enabled() && !needs_auth && auth.user_names().next().is_some() {
         cli::print_error(
             "Warning: it has users, but serves any client until `auth enable` is run.",
         );
@@ -395,13 +446,6 @@ mod tests {
                 let is_allowed = target.refuse_split(&names.map(member)).is_ok();
                 assert_eq!(is_allowed, name == first, "{name} of {names:?}");
             }
-        }
-    }
-
-    #[test]
-    fn bump_passes_the_used_revision_by_more_than_half_a_step() {
-        for (used, expected) in [(0, 100), (7, 100), (56, 100), (57, 200), (107, 200), (157, 300)] {
-            assert_eq!(bump_past(used, 7, 100), expected, "{used}");
         }
     }
 }

@@ -122,10 +122,14 @@ fn restore(mut options: Restore) -> Result<(), String> {
     }
     let is_skipped = options.skip_hash_check == Some(true);
     let check = if is_skipped { HashCheck::Skipped } else { HashCheck::Required };
-    let (dataset, time) = read_dataset(&options.file, check, target.data_dir())?;
+    let (mut dataset, time) = read_dataset(&options.file, check, target.data_dir())?;
     // A new cluster that begins with a snapshot has an empty archive.
     let highest =
-        if target.is_bumped() { block_on(options.archive.highest_revision(false)) } else { Ok(0) };
+        if target.is_trial() { Ok(0) } else { block_on(options.archive.highest_revision(false)) };
+    // An archive that has just responded does not make the restore wait.
+    if let (Ok(1..), Ok(source)) = (&highest, options.archive.open()) {
+        dataset.needs_auth = block_on(async { Ok(source.has_added_auth(&dataset).await) })?;
+    }
     target.write(dataset, &time, highest)
 }
 
@@ -175,7 +179,7 @@ pub fn read_dataset(
         revoked,
         standbys,
         needs_backup_key,
-        is_fenced: false,
+        ..Dataset::default()
     };
     Ok((dataset, format!("the file, last modified at {time},")))
 }

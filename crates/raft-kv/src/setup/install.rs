@@ -22,7 +22,7 @@ use super::start::{Intent, Situation, Start, first_state, target_flags};
 use super::{cluster_spec, given_settings, probe, readiness};
 use crate::env_file::{assignments, client_settings};
 use crate::interrupt::Interrupt;
-use crate::offline::restore::{CheckedTarget, SetupFlags, write_directory};
+use crate::offline::restore::{CheckedTarget, SetupFlags, planned_members, write_directory};
 use crate::offline::snapshots::read_dataset;
 use crate::output::print;
 use crate::runtime::block_on;
@@ -59,9 +59,13 @@ pub struct Options {
     /// Restore a snapshot of etcd or Raft-KV on this member, which the others can then join
     #[arg(long, value_name = "FILE", group = "source", conflicts_with = "new")]
     snapshot: Option<PathBuf>,
-    /// Raise the restored revision by this much instead of a billion
+    /// Raise the restored revision by this much, instead of to the clock's revision
     #[arg(long, value_name = "REVISIONS", requires = "source", value_parser = clap::value_parser!(u64).range(1..))]
     bump_revision: Option<u64>,
+    /// Number of members of which a majority must join before the restored cluster serves; give 1 if
+    /// the other machines are gone [default: all members in the bundle]
+    #[arg(long, value_name = "COUNT", requires = "source", value_parser = planned_members())]
+    planned_members: Option<usize>,
     /// Install below this directory for the present user, and start no service
     #[arg(long, value_name = "DIR")]
     root: Option<PathBuf>,
@@ -418,9 +422,14 @@ impl Installation<'_> {
         }
         self.own_data_dir()?;
         let (fenced, partner) = (self.other_primary.is_some(), self.bundle.partner_urls.clone());
-        let setup = SetupFlags { of_setup: true, fenced, partner };
-        let target = CheckedTarget::bumped(target, self.options.bump_revision, setup);
+        let setup = SetupFlags { fenced, partner };
+        let target =
+            CheckedTarget::bumped(target, (self.options.bump_revision, self.planned()), setup);
         target.write(dataset, &time, self.archived_revision())
+    }
+
+    fn planned(&self) -> usize {
+        self.options.planned_members.unwrap_or(self.bundle.spec.members.len())
     }
 
     fn archived_revision(&self) -> Result<i64, String> {
@@ -438,8 +447,8 @@ impl Installation<'_> {
             return Err("the bundle has no backup to restore; see docs/recovery.md".to_owned());
         };
         let key = self.temporary_key(key).map_err(|it| cannot_write(Path::new("/tmp"), &it))?;
-        let mut arguments =
-            vec!["backup".to_owned(), "restore".to_owned(), "--of-setup".to_owned()];
+        let mut arguments = vec!["backup".to_owned(), "restore".to_owned()];
+        arguments.push(format!("--planned-members={}", self.planned()));
         arguments.push(format!("--backup-url={url}"));
         arguments.push(format!("--backup-key-file={}", key.path().display()));
         arguments.extend(target_flags(bundle, &machine.data_dir, &bundle.member.entry()));

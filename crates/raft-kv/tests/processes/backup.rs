@@ -46,3 +46,12 @@ fn objects(archive: &Path, folder: &str) -> Vec<PathBuf> {
     files.sort();
     files
 }
+
+/// Unpacks a snapshot of release 0.5.0, at feature level 21, and returns its path.
+fn released_snapshot(folder: &std::path::Path) -> String {
+    use crate::support::command::{Run as _, isolated};
+    let packed = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/released/0.5.0/snapshot.db.gz");
+    let file = folder.join("released.db");
+    std::fs::write(&file, isolated("gzip").args(["-dc", packed]).run().stdout).unwrap();
+    file.display().to_string()
+}

@@ -4,6 +4,7 @@
 //! of that checkpoint. So members that were restored from the same data form one cluster without
 //! having met, and refuse both the old members and those restored from other data.
 
+use crate::backup::meeting::RestoredData;
 use crate::checkpoint::files::CheckpointFiles;
 use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, Pace};
 use crate::disk::storage::{data_file_bytes, entry_id};
@@ -14,8 +15,11 @@ use crate::state::cluster::following::Following;
 use crate::state::cluster::members::{Member, Members, VERSIONS_SKIPPED};
 use crate::state::feature_level::FeatureLevel;
 use crate::state::machine::StateMachine;
+use crate::state::revisions::{FirstRevision, Raise, first_revision};
 use crate::state::schedule::Schedule;
 use bytes::Bytes;
+use hash64::Hasher;
+use prost::Message as _;
 use raft::{Incarnation, Index, LogBase, Membership, Position, Term};
 use std::collections::BTreeSet;
 use std::io;
@@ -46,9 +50,46 @@ pub struct Dataset {
     pub standbys: Vec<KnownStandby>,
     /// Whether the source is known to have had no archive in clear. It is no part of the state.
     pub needs_backup_key: bool,
+    /// Whether the source has turned authentication on since. It is no part of the state.
+    pub needs_auth: bool,
+    /// See [`ClusterState::is_revision_due`].
+    pub is_revision_due: bool,
 }
 
 impl Dataset {
+    /// Returns the identity of the data, before its revision is raised.
+    pub fn identity(&self) -> RestoredData {
+        let users = self.auth.encode().unwrap_or_default().encode_to_vec();
+        let digest = Hasher::new(self.store.freeze().checkpoint().digest()).bytes(&users).finish();
+        RestoredData { revision: self.store.revision().0, digest }
+    }
+
+    /// Chooses the revision of one of so many `founders`, in a cluster with `planned` members if that
+    /// is known, and marks it as due if an entry will raise it. Returns `None` if only that entry does.
+    pub fn plan_revision(
+        &mut self,
+        (founders, planned): (usize, Option<usize>),
+        clock: i64,
+        archived: i64,
+    ) -> Option<FirstRevision> {
+        if founders > 1 || planned > Some(1) {
+            // No earlier release has run this data of etcd, so no way back needs a lower level.
+            self.source_level = self.source_level.filter(|it| *it != FeatureLevel::FIRST);
+        }
+        let has_entries = self.source_level.is_none_or(|it| it >= FeatureLevel::CLOCK_REVISIONS);
+        // A member that waits for others may begin to serve after a later restore.
+        self.is_revision_due = has_entries && (founders > 1 || planned != Some(1));
+        let is_paired = !self.standbys.is_empty() || self.generation > 0 || self.is_fenced;
+        let kept = self.store.revision().0;
+        Some(match (founders > 1, has_entries) {
+            (true, true) => return None,
+            // The archive grows between their restores, and they must agree.
+            (true, false) => first_revision(kept, 0, Raise::ByStep),
+            (false, false) if is_paired => first_revision(kept, archived, Raise::ByStep),
+            (false, _) => first_revision(kept, archived, Raise::ToClock(clock)),
+        })
+    }
+
     /// Lists a standby for each list of `endpoints`, if the data names none, as a snapshot of etcd or
     /// of a standby does. Their ids are placeholders, which their first reports replace.
     pub fn expect_standbys(&mut self, endpoints: &[String]) {
@@ -97,6 +138,7 @@ pub fn found_cluster<D: Disk>(
         members: members.clone(),
         auth: Arc::new(dataset.auth.for_new_timeline()),
         following,
+        is_revision_due: dataset.is_revision_due,
         ..ClusterState::new(Vec::new())
     };
     let threads = dataset.store.as_view().cache().threads();

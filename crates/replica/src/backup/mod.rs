@@ -2,5 +2,6 @@
 //! archived, and founding a cluster from the result.
 
 pub(crate) mod founding;
+pub(crate) mod meeting;
 pub(crate) mod replay;
 pub(crate) mod source;

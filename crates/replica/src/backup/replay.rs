@@ -7,6 +7,7 @@ use crate::checkpoint::files::damaged;
 use crate::checkpoint::files::loader::Loader;
 use crate::checkpoint::work::RestoredState;
 use crate::state::auth::Auth;
+use crate::state::cluster::following::Following;
 use crate::state::cluster::times::Times;
 use crate::state::command::parse;
 use crate::state::entry::Header;
@@ -19,7 +20,7 @@ use std::io;
 use std::sync::Arc;
 use store::{Cache, Revision, Unreadable};
 use wire::checkpoint::DataFile;
-use wire::log::TimeRecord;
+use wire::log::{AuthChange, FollowChange, TimeRecord};
 
 /// A checkpoint whose data files are being added.
 #[derive(Debug)]
@@ -168,23 +169,44 @@ impl Replay {
             ancestry,
             source_level: Some(self.state.feature_level()),
             revoked: self.state.cluster().revoked.clone(),
-            is_fenced: false,
             standbys: following.standbys.clone(),
-            needs_backup_key: false,
+            ..Dataset::default()
         }
     }
 }
 
 /// Returns whether an entry may change anything that a restore carries over.
 pub fn changes_dataset(entry: &Entry) -> bool {
-    let kind = entry.payload.get(1).copied().and_then(RequestKind::of_number);
-    entry.kind == EntryKind::Command
-        && kind.is_none_or(|kind| kind.is_of_primary() || kind.is_of_following())
+    let changes = |kind: RequestKind| {
+        kind.is_of_primary() || kind.is_of_following() || kind == RequestKind::RaiseRevision
+    };
+    entry.kind == EntryKind::Command && kind_of(entry).is_none_or(changes)
 }
 
 /// Returns the time record in an entry, if it is one.
 pub fn time_record(entry: &Entry) -> Option<TimeRecord> {
-    let is_record = entry.kind == EntryKind::Command
-        && entry.payload.get(1) == Some(&(RequestKind::TimeRecord as u8));
-    parse(is_record.then(|| Header::decode(&entry.payload))?.ok()?.1).ok()
+    request_of(entry, |kind| kind == RequestKind::TimeRecord)
+}
+
+/// Returns whether an entry is a step of a promotion without the source.
+pub fn is_failover(entry: &Entry) -> bool {
+    let step = request_of(entry, RequestKind::is_of_following).and_then(|it: FollowChange| it.step);
+    step.is_some_and(|it| Following::is_failover(&it))
+}
+
+/// Returns the change of users or roles in an entry, if it is one.
+pub fn auth_change(entry: &Entry) -> Option<AuthChange> {
+    request_of(entry, |kind| kind == RequestKind::AuthChange)
+}
+
+fn kind_of(entry: &Entry) -> Option<RequestKind> {
+    RequestKind::of_number(*entry.payload.get(1).filter(|_| entry.kind == EntryKind::Command)?)
+}
+
+fn request_of<M: prost::Message + Default>(
+    entry: &Entry,
+    is_wanted: impl Fn(RequestKind) -> bool,
+) -> Option<M> {
+    kind_of(entry).filter(|kind| is_wanted(*kind))?;
+    parse(Header::decode(&entry.payload).ok()?.1).ok()
 }

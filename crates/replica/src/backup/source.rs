@@ -132,6 +132,11 @@ impl CheckpointManifest {
         (self.decoded.ancestry.clone().into(), started.map(crate::Member::from).collect())
     }
 
+    /// Returns the users and roles.
+    pub fn auth(&self) -> crate::Auth {
+        self.decoded.auth.as_ref().map(crate::Auth::decode).unwrap_or_default()
+    }
+
     /// Iterates over the addresses of the values that the checkpoint lacks.
     pub fn lost(&self) -> impl Iterator<Item = u64> {
         manifest::lost(&self.decoded)

@@ -18,7 +18,6 @@ use crate::outbox::Outbox;
 use crate::peer::message::PeerMessage;
 use crate::reply::{AlarmKind, Reply};
 use crate::space::disk::{DiskLevel, DiskPressure};
-use crate::state::cluster::following::is_failover;
 use crate::state::entry::Proposal;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::kind::RequestKind;
@@ -52,8 +51,6 @@ pub(crate) struct Checkpoints {
     due_at: u64,
     /// Whether the leader should request a checkpoint although the log has not grown.
     is_wanted: bool,
-    /// The store's revision after the previous entry.
-    revision: Option<store::Revision>,
     /// Whether this member has started with too many data files, and no checkpoint has merged any.
     is_fragmented: bool,
     /// The error of the last checkpoint, if it has failed.
@@ -87,7 +84,6 @@ impl Checkpoints {
             unwritten: Unwritten::default(),
             due_at: 0,
             is_wanted: false,
-            revision: None,
             is_fragmented: on_disk.is_fragmented,
             failure: None,
             could_free_more: false,
@@ -156,10 +152,6 @@ impl Checkpoints {
 
     /// Freezes the state if a checkpoint is due after the entry that was just applied.
     pub(crate) fn freeze_if_due(&mut self, context: &mut Context) {
-        // A later restore passes the revision that it finds in this directory's newest checkpoint.
-        let revision = context.state.revision();
-        self.is_wanted |=
-            self.revision.replace(revision).is_some_and(|it| is_failover(it, revision));
         if let Some(state) = context.state.freeze(context.limits.checkpoint_bytes, &context.node) {
             self.writing.push(state);
             self.unwritten.note_frozen(&context.state);

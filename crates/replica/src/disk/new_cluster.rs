@@ -9,11 +9,11 @@ use crate::checkpoint::work::{CheckpointEvent, CheckpointWork};
 use crate::disk::diagnosis::diagnose;
 use crate::disk::replay_log::replay_log;
 use crate::disk::storage::{Restored, Started, Storage, StorageError, entry_id};
-use crate::state::cluster::following::SKIPPED_REVISIONS;
 use crate::state::cluster::members::{Member, Members, VERSIONS_SKIPPED};
 use crate::state::feature_level::FeatureLevel;
 use crate::state::frozen::FrozenState;
 use crate::state::machine::StateMachine;
+use crate::state::revisions::{Fallback, Raise, first_revision};
 use crate::state::schedule::Schedule;
 use raft::{Index, Lineage, LogBase, Membership, Position, Term};
 use std::io;
@@ -21,34 +21,49 @@ use std::sync::Arc;
 use store::{ReadError, Revision, Unreadable};
 use wal::{Disk, Identity, LockedDisk, Options, Wal};
 
-/// The revisions that a new cluster skips, because clients may have seen them with other changes.
+/// The facts by which a new cluster skips revisions that clients may have seen with other changes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Bump {
-    /// The number to skip. By default it is [`SKIPPED_REVISIONS`] if acknowledged writes may be lost, and
-    /// otherwise 0.
+    /// The operator's number. Without one, the revision rises only if acknowledged writes may be lost.
     pub revisions: Option<u64>,
-    /// A revision that another copy of the cluster has reached. If it is higher than the store's,
-    /// the skipped ones follow it.
-    pub used: i64,
-    /// Whether the directory is known to lack writes of its cluster.
+    /// The [revision of the clock](crate::clock_revision).
+    pub clock: i64,
+    /// The highest revision in the archive.
+    pub archived: i64,
+    /// Whether the directory may lack writes of its cluster, whatever its log says.
     pub is_behind: bool,
 }
 
 impl Bump {
     /// Raises the revision, and compacts there. A standby's revisions are those of its source.
-    fn apply(self, state: &mut StateMachine, own: &Member, is_whole: bool) -> io::Result<()> {
-        let is_whole = is_whole && self.used <= state.revision().0;
+    fn apply(
+        self,
+        state: &mut StateMachine,
+        own: &Member,
+        is_whole: bool,
+    ) -> io::Result<Option<Fallback>> {
+        let (kept, following) = (state.revision().0, &state.cluster().following);
         let has_voters = state.member_list().present().any(|it| it.id != own.id && !it.is_learner);
-        let may_lose = has_voters || self.is_behind || !is_whole;
-        let revisions = self.revisions.unwrap_or(SKIPPED_REVISIONS as u64 * u64::from(may_lose));
-        if revisions == 0 || state.cluster().following.standby().is_some() {
-            return Ok(());
+        let may_lose = has_voters || self.is_behind || !is_whole || self.archived > kept;
+        let may_lose = may_lose || state.cluster().is_revision_due;
+        let has_entries = state.feature_level() >= FeatureLevel::CLOCK_REVISIONS;
+        let raise = match self.revisions {
+            _ if following.standby().is_some() => Raise::By(0),
+            Some(revisions) => Raise::By(revisions),
+            None if !may_lose => Raise::By(0),
+            None if following.is_paired() && !has_entries => Raise::ByStep,
+            None => Raise::ToClock(self.clock),
+        };
+        let first = first_revision(kept, self.archived, raise);
+        if first.revision > kept {
+            if !state.bump_to(first.revision) {
+                return Err(io::Error::other(
+                    "the revision would be too large; choose a smaller --bump-revision",
+                ));
+            }
+            state.sweep(i64::MAX, usize::MAX);
         }
-        let revision = state.revision().0.max(self.used).saturating_add_unsigned(revisions);
-        if state.bump_to(revision) {
-            return Ok(());
-        }
-        Err(io::Error::other("the revision would be too large; choose a smaller --bump-revision"))
+        Ok(first.fallback)
     }
 }
 
@@ -59,6 +74,8 @@ pub struct Forced {
     pub kept: Revision,
     /// The one at which it begins.
     pub first: Revision,
+    /// The reason why that is not the clock's.
+    pub fallback: Option<Fallback>,
 }
 
 /// Makes `own` the only member of a new cluster, durably, and returns the new list and its revisions. `first`
@@ -112,7 +129,7 @@ pub fn force_new_cluster<D: Disk>(
     };
     let members = alone(state.member_list(), own);
     let kept = state.cluster().following.whole_revision(state.revision().0);
-    bump.apply(&mut state, own, is_whole)?;
+    let fallback = bump.apply(&mut state, own, is_whole)?;
     let frozen = freeze_for(&members, &mut state, base, kept);
     // As a repair, which leaves no earlier checkpoint.
     let written = checkpoints
@@ -122,7 +139,7 @@ pub fn force_new_cluster<D: Disk>(
             "data was corrupted in memory; test the machine's memory, then retry",
         ));
     }
-    let forced = Forced { kept: Revision(kept), first: state.revision() };
+    let forced = Forced { kept: Revision(kept), first: state.revision(), fallback };
     drop((storage, state));
     // The log begins anew after it.
     start().map_err(io::Error::other)?;
@@ -142,6 +159,7 @@ fn freeze_for(
     cluster.members = members.clone();
     cluster.alarms.forget_removed(members);
     cluster.archived = Index(0);
+    cluster.is_revision_due = false;
     cluster.ancestry.refound(kept, cluster.ancestry.is_trial());
     if cluster.feature_level >= FeatureLevel::AUTH {
         cluster.auth = Arc::new(cluster.auth.for_new_timeline());
@@ -183,32 +201,44 @@ mod tests {
     }
 
     /// Returns the revision at which member 1 begins, if its store is at revision 1.
-    fn first_revision(bump: Bump, cluster: ClusterState, is_whole: bool) -> io::Result<i64> {
+    fn begins_at(bump: Bump, cluster: ClusterState, is_whole: bool) -> io::Result<i64> {
         let store = Store::with_cache(&Arc::default());
         let mut state =
             StateMachine::restore(Position::ORIGIN, store, cluster, Schedule::default());
-        bump.apply(&mut state, &member(1, false), is_whole).map(|()| state.revision().0)
+        bump.apply(&mut state, &member(1, false), is_whole).map(|_| state.revision().0)
     }
 
     #[test]
     fn revisions_are_skipped_if_writes_may_be_lost_or_on_request() {
-        let (default, skipped) = (Bump::default(), SKIPPED_REVISIONS);
+        let (default, clock) = (Bump { clock: 50, ..Bump::default() }, 50);
         let (voter, learner) = (Some(member(2, false)), Some(member(2, true)));
         for (bump, other, is_whole, expected) in [
             (default, None, true, 1),
             (default, learner, true, 1),
-            (default, voter.clone(), true, 1 + skipped),
-            (default, None, false, 1 + skipped),
-            (Bump { is_behind: true, ..default }, None, true, 1 + skipped),
-            (Bump { used: 1, ..default }, None, true, 1),
-            (Bump { used: 2, ..default }, None, true, 2 + skipped),
+            (default, voter.clone(), true, clock),
+            (default, None, false, clock),
+            (Bump { is_behind: true, ..default }, None, true, clock),
+            (Bump { archived: 1, ..default }, None, true, 1),
+            (Bump { archived: 2, ..default }, None, true, clock),
+            (Bump { archived: 60, ..default }, None, true, 60 + crate::SKIPPED_REVISIONS),
             (Bump { revisions: Some(5), ..default }, None, true, 6),
-            (Bump { revisions: Some(5), used: 20, ..default }, None, true, 25),
-            (Bump { revisions: Some(0), used: 20, ..default }, voter, false, 1),
+            (Bump { revisions: Some(5), archived: 20, ..default }, None, true, 6),
+            (Bump { revisions: Some(0), archived: 20, ..default }, voter, false, 1),
         ] {
             let members = [member(1, false)].into_iter().chain(other.clone()).collect();
-            let first = first_revision(bump, ClusterState::new(members), is_whole).unwrap();
+            let first = begins_at(bump, ClusterState::new(members), is_whole).unwrap();
             assert_eq!(first, expected, "{bump:?} beside {other:?}, is_whole: {is_whole}");
+        }
+    }
+
+    #[test]
+    fn primary_of_a_pair_takes_the_clock_only_at_the_level_at_which_its_standby_does() {
+        for (level, expected) in [(21, 1 + crate::SKIPPED_REVISIONS), (22, 50)] {
+            let mut cluster = ClusterState::new(vec![member(1, false)]);
+            cluster.following.standbys.push(Default::default());
+            cluster.feature_level = FeatureLevel(level);
+            let bump = Bump { clock: 50, ..Bump::default() };
+            assert_eq!(begins_at(bump, cluster, false).unwrap(), expected);
         }
     }
 
@@ -216,6 +246,6 @@ mod tests {
     fn standby_keeps_the_revisions_of_its_source() {
         let mut cluster = ClusterState::new(vec![member(1, false), member(2, false)]);
         cluster.following.phase = Phase::Standby(Standby::default());
-        assert_eq!(first_revision(Bump::default(), cluster, false).unwrap(), 1);
+        assert_eq!(begins_at(Bump::default(), cluster, false).unwrap(), 1);
     }
 }

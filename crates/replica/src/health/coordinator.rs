@@ -64,6 +64,8 @@ pub(crate) struct Findings {
     /// Whether this member lacks the space to become a voter.
     pub(crate) is_undersized: bool,
     pub(crate) has_checkpoint_failed: bool,
+    /// Whether the restored cluster waits for planned members.
+    pub(crate) lacks_members: bool,
     /// Whether the values of the next entry cannot be read.
     pub(crate) is_entry_blocked: bool,
 }
@@ -434,6 +436,8 @@ impl Health {
             }
             Impairment::CompactionDiffers => agreement.is_compaction_different(own.compaction),
             Impairment::JoinDiffers => own.is_split,
+            Impairment::RestoreWaits => findings.lacks_members,
+            Impairment::HistoryDiffers => own.is_contested,
             Impairment::DiskSlow => self.disk_speed.is_slow(),
             Impairment::CheckpointsFail => findings.has_checkpoint_failed,
             Impairment::ValuesLost => context.state.store().as_view().cache().has_lost(),

@@ -20,6 +20,10 @@ pub enum Impairment {
     CompactionDiffers = 6,
     /// The member's `--join` leads to another cluster.
     JoinDiffers = 7,
+    /// The restored cluster waits for planned members, and serves no keys without their majority.
+    RestoreWaits = 8,
+    /// A caller without the members' key claims to be of an earlier cluster, with this member in it.
+    HistoryDiffers = 9,
 }
 
 /// A set of impairments.
@@ -28,7 +32,7 @@ pub struct Impairments(pub(super) u32);
 
 impl Impairment {
     /// All impairments.
-    pub const ALL: [Impairment; 8] = [
+    pub const ALL: [Impairment; 10] = [
         Impairment::DiskSlow,
         Impairment::CheckpointsFail,
         Impairment::ValuesLost,
@@ -37,6 +41,8 @@ impl Impairment {
         Impairment::RetentionDiffers,
         Impairment::CompactionDiffers,
         Impairment::JoinDiffers,
+        Impairment::RestoreWaits,
+        Impairment::HistoryDiffers,
     ];
 }
 

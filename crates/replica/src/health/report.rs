@@ -58,6 +58,8 @@ pub struct Declared {
     pub reservation: Option<Reservation>,
     /// Whether its `--join` leads to another cluster.
     pub is_split: bool,
+    /// See [`Impairment::HistoryDiffers`](crate::Impairment). Peers receive only the impairment.
+    pub is_contested: bool,
     /// Whether it has `--root-password`, and so needs authentication to be on.
     pub has_root_password: bool,
 }
@@ -94,7 +96,7 @@ impl HealthReport {
 
     pub(crate) fn encode(self) -> pb::Vitals {
         let (heard, heard_reached) = self.heard.iter().map(|(id, index)| (id.0, index.0)).unzip();
-        let Declared { retention, compaction, reservation, is_split, has_root_password } =
+        let Declared { retention, compaction, reservation, is_split, has_root_password, .. } =
             self.declared;
         pb::Vitals {
             ailment: self.ailment.map_or(0, |ailment| ailment as u32),
@@ -150,7 +152,14 @@ impl HealthReport {
                     Footprint { size: report.fitted_bytes, memory: report.fitted_memory_bytes },
                 ),
             },
-            declared: Declared { retention, compaction, reservation, is_split, has_root_password },
+            declared: Declared {
+                retention,
+                compaction,
+                reservation,
+                is_split,
+                has_root_password,
+                is_contested: false,
+            },
             second: report.second,
         }
     }

@@ -21,6 +21,7 @@
 //! - When the voters change, the majorities of before count, too, until the leader has told all again.
 //! - While there is no leader nobody can renew a lease, so that time does not count. Nor does the time in which all
 //!   reachable voters are [unprotected](crate::Ailment::Unprotected), because they refuse every client.
+//! - No lease expires while the cluster [is restoring](crate::ReadState::is_restoring), and all begin again afterwards.
 //!
 //! Each member measures time by its own clock ([`LeaseClock`]), and tells others ages: no clocks are compared.
 
@@ -87,6 +88,8 @@ pub(crate) struct Leases {
     pub(crate) is_expiry_paused: bool,
     /// No lease is revoked, because the log has no space for the entry.
     pub(crate) is_log_full: bool,
+    /// Whether the cluster was restoring in the last round.
+    is_restoring: bool,
     /// The leader that this member last heard, and its term.
     heard: (Option<NodeId>, Term),
     /// The moment at which that was, or at which this member last took renewals as a leader.
@@ -122,6 +125,7 @@ impl Leases {
             last_expired: VecDeque::new(),
             is_expiry_paused: false,
             is_log_full: false,
+            is_restoring: false,
             heard: (None, Term(0)),
             led_at: None,
             leaderless: None,

@@ -167,6 +167,13 @@ impl Leases {
         self.tell_ages(context, outbox);
     }
 
+    /// Notes whether the cluster is restoring. No client can renew a lease meanwhile.
+    pub(crate) fn note_restoring(&mut self, context: &Context, is_restoring: bool) {
+        if std::mem::replace(&mut self.is_restoring, is_restoring) && !is_restoring {
+            self.begin_all(context);
+        }
+    }
+
     /// Does what only a leader does, which has applied an entry of its term.
     fn lead(&mut self, context: &mut Context, outbox: &mut Outbox) {
         let applied = context.state.applied().index;
@@ -193,7 +200,7 @@ impl Leases {
             }
         }
         let may_expire = !self.is_expiry_paused && !self.is_log_full && is_primary(context);
-        if is_ready && self.expiring.is_empty() && may_expire {
+        if is_ready && self.expiring.is_empty() && may_expire && !self.is_restoring {
             self.revoke_expired(context);
         }
         // The only member has answered itself, and asked for the next ones.

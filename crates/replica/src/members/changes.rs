@@ -33,6 +33,8 @@ pub(crate) struct MemberChanges {
     requests: Vec<MemberRequest>,
     /// The members that consensus counts, after the last entry that is applied.
     pub(crate) counted: Arc<Membership>,
+    /// See [`Config::planned_members`](crate::Config::planned_members); 0 once all have joined.
+    pub(crate) planned: usize,
     pub(crate) readiness: ReadinessChecks,
     /// The last change of the list that this member proposed.
     proposed: Position,
@@ -79,6 +81,9 @@ impl MemberChanges {
         // A round of renewals may wait for somebody who is gone.
         leases.renewals.begin_anew();
         self.counted = Arc::new(counted.clone());
+        if counted.voter_count() >= self.planned {
+            self.planned = 0;
+        }
         context.has_news = true;
     }
 

@@ -414,6 +414,7 @@ mod tests {
                     fitted: (13, store::Footprint { size: 14, memory: 15 }),
                 },
                 declared: crate::Declared {
+                    is_contested: false,
                     retention: crate::Retention { seconds: 8, bases_min: 9 },
                     compaction: 10,
                     reservation: Some(crate::Reservation { member: to, is_granted: true }),

@@ -9,6 +9,7 @@ use crate::peer::message::PeerMessage;
 use crate::peer::supported_levels::Support;
 use crate::reply::{Reply, RequestId};
 use crate::requests::forwards::forward;
+use crate::state::entry::Proposal;
 use raft::{Entry, Fetch, NodeId, Status, Ticket};
 use wire::peer::ReadinessRequest;
 
@@ -38,11 +39,7 @@ impl Replica {
                 self.context.invariants.taken += 1;
                 self.context.reply(outbox, request, Reply::CatchingUp);
             }
-            Input::Propose { request, proposal } => {
-                self.context.invariants.taken += 1;
-                self.member_changes.readiness.note_write(&self.context);
-                self.space.admit(&mut self.context, request, proposal, outbox);
-            }
+            Input::Propose { request, proposal } => self.on_propose(request, proposal, outbox),
             Input::Read { request } => {
                 self.context.invariants.taken += 1;
                 self.reads.push(request, self.context.deadline());
@@ -69,6 +66,15 @@ impl Replica {
             Input::Transfer { request, to } => self.on_transfer(request, to, outbox),
             Input::Cancel(request) => _ = self.cancelled.insert(request),
         }
+    }
+
+    fn on_propose(&mut self, request: RequestId, proposal: Proposal, outbox: &mut Outbox) {
+        self.context.invariants.taken += 1;
+        if self.is_restoring() && proposal.is_change() {
+            return self.context.reply(outbox, request, Reply::Restoring);
+        }
+        self.member_changes.readiness.note_write(&self.context);
+        self.space.admit(&mut self.context, request, proposal, outbox);
     }
 
     fn on_disconnected(&mut self, peer: NodeId) {

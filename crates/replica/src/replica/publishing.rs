@@ -54,7 +54,7 @@ impl Replica {
             disk: self.space.disk.level(),
             shortage: self.space.shortage(&self.context, &self.checkpoints),
             history: self.space.history,
-            may_have_writes: state.may_have_writes,
+            planned_members: self.member_changes.planned,
             health: Arc::clone(&self.health.seen),
             repair_waits_for_archive: self.archiving.repair_waits,
             last_handover: self.health.last_handover,

@@ -124,6 +124,16 @@ impl Proposal {
         Proposal::encoded_for(&actor, kind, &request.encode_to_vec())
     }
 
+    /// Returns whether this is a change of data or settings that would be lost with its cluster.
+    /// Every restored member sets its root password and its key for tokens itself.
+    pub(crate) fn is_change(&self) -> bool {
+        match self.kind {
+            RequestKind::AuthChange => self.actor() != Actor::Member,
+            RequestKind::RevokeCertificates => true,
+            kind => kind.is_of_primary() || kind.is_of_following(),
+        }
+    }
+
     /// A compaction that gets a response only when this member has removed what it gave up.
     pub fn physical(mut self) -> Proposal {
         self.physical = true;

@@ -32,7 +32,7 @@
 //! | 19 | the same; data files may have compressed values |
 //! | 20 | revocations, and steps that detach a cluster or list its standbys; timelines have identities |
 //! | 21 | steps that record the members and the request limits of a source; the key of the members; dictionaries may have entropy tables |
-//! | 22 | the same; small updates may exceed the quota of a prefix |
+//! | 22 | failovers and first revisions with a clock; small updates may exceed the quota of a prefix |
 
 use store::CostLimits;
 
@@ -103,6 +103,8 @@ impl FeatureLevel {
     pub const ENTROPY_TABLES: FeatureLevel = FeatureLevel(21);
     /// Since this level small updates may exceed the quota of a prefix.
     pub const SMALL_UPDATES: FeatureLevel = FeatureLevel(22);
+    /// Since this level the entries of a failover and of a restored cluster carry a clock.
+    pub const CLOCK_REVISIONS: FeatureLevel = FeatureLevel(22);
 
     /// Returns the limits of a command's cost at this level, given those of one step.
     pub fn cost_limits(self, one_step: CostLimits) -> CostLimits {

@@ -152,6 +152,10 @@ request_kinds! {
     RevokeCertificates = 20, TIMELINES, Any, Cluster, ClusterCommand::Revoke;
     /// `raftkv.log.v1.FollowChange`: a step that records the members and the limits of the source.
     Learn = 21, SAFE_DEFAULTS, Any, Following, |it: FollowChange| it.step.ok_or(Malformed);
+    /// `raftkv.log.v1.FollowChange`: a step of a promotion without the source, with a clock.
+    Failover = 22, CLOCK_REVISIONS, Any, Following, |it: FollowChange| it.step.ok_or(Malformed);
+    /// `raftkv.log.v1.RaiseRevision`: gives a restored cluster the revision of a clock.
+    RaiseRevision = 23, CLOCK_REVISIONS, Any, Cluster, ClusterCommand::RaiseRevision;
 }
 
 /// The members that may propose a kind.

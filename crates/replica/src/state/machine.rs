@@ -39,8 +39,6 @@ pub struct StateMachine {
     lease_checks: LeaseChecks,
     /// The last whole state of a store that holds a partial copy, if this process has seen one.
     last_whole: Option<View>,
-    /// See [`ReadState::may_have_writes`](crate::ReadState::may_have_writes).
-    pub(crate) may_have_writes: bool,
 }
 
 /// The result of an applied entry.
@@ -88,7 +86,6 @@ impl StateMachine {
             revoked: None,
             lease_checks: LeaseChecks::default(),
             last_whole: None,
-            may_have_writes: applied.index > raft::Index(1),
         };
         state.set_cost_limits(cost_limits);
         state
@@ -225,8 +222,17 @@ impl StateMachine {
         if self.feature_level() >= FeatureLevel::FOLLOWING {
             self.store.set_bump_revision(revision);
         }
-        self.sweep(i64::MAX, usize::MAX);
+        self.is_sweeping = true;
+        self.note_skipped_revisions();
         self.compacted() == revision
+    }
+
+    /// Notes that another cluster may have had writes since the last sample of the time.
+    fn note_skipped_revisions(&mut self) {
+        if self.feature_level() >= FeatureLevel::CLOCK_REVISIONS {
+            let revision = self.revision();
+            Arc::make_mut(&mut self.cluster).times.end_term(revision);
+        }
     }
 
     /// Whether compacted revisions are still in memory.
@@ -274,7 +280,6 @@ impl StateMachine {
         // Automatic compactions can come every second, which is too often to hash the whole store.
         let is_hashed = header.kind == RequestKind::Compact
             && Actor::of_entry(&entry.payload, &body) != Actor::Member;
-        self.may_have_writes = self.may_have_writes || is_worth_keeping(header, entry, &body);
         let effect = match header.kind.part() {
             _ if !self.cluster.following.is_primary() && is_client_write(header, entry, &body) => {
                 let lease = revoked_lease(&entry.payload);
@@ -415,6 +420,7 @@ impl StateMachine {
             // Only members propose these.
             ClusterCommand::SetAttributes(_)
             | ClusterCommand::RaiseLevel(_)
+            | ClusterCommand::RaiseRevision(_)
             | ClusterCommand::RecordTime(_) => Ok(()),
             // The leader has put a refusal in the place of a change that it denied, so that the
             // list of members can be rebuilt from the log without the users.
@@ -422,6 +428,12 @@ impl StateMachine {
         };
         if let Err(refusal) = allowed {
             return Effect { reply: Some(Reply::Denied(refusal)), ..Effect::default() };
+        }
+        if let ClusterCommand::RaiseRevision(it) = &command
+            && self.cluster.is_revision_due
+            && it.revision > self.revision().0
+        {
+            self.bump_to(it.revision);
         }
         let before = self.cluster.members.clone();
         let reply = Arc::make_mut(&mut self.cluster).apply(command);
@@ -458,11 +470,12 @@ impl StateMachine {
         }
         self.last_whole = following.partial().filter(|it| it.whole_revision > 0).and(before);
         self.is_sweeping |= self.store.compacted() != compacted;
-        Effect {
-            reply: Some(if is_applied { Reply::Recorded } else { Reply::Void }),
-            became_primary: following.is_primary() && !was_primary,
-            ..Effect::default()
+        let became_primary = following.is_primary() && !was_primary;
+        if became_primary && Following::is_failover(step) {
+            self.note_skipped_revisions();
         }
+        let reply = Some(if is_applied { Reply::Recorded } else { Reply::Void });
+        Effect { reply, became_primary, ..Effect::default() }
     }
 
     /// Applies a compaction. Unless it is refused, its effect holds the store from before.
@@ -495,16 +508,6 @@ impl StateMachine {
         };
         let reply = is_awaited.then(|| Reply::Applied { outcome, revision: self.store.revision() });
         Some(Effect { reply, lease, ..Effect::default() })
-    }
-}
-
-/// Returns whether an entry is a client's change. The end of a lease is none, because it comes anyway.
-#[cold]
-fn is_worth_keeping(header: Header, entry: &Entry, body: &Bytes) -> bool {
-    match header.kind {
-        RequestKind::LeaseRevoke | RequestKind::Compact => false,
-        RequestKind::RevokeCertificates => true,
-        kind => kind.is_of_following() || is_client_write(header, entry, body),
     }
 }
 

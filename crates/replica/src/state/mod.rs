@@ -10,5 +10,6 @@ pub(crate) mod frozen;
 pub(crate) mod kind;
 pub(crate) mod kv_hash;
 pub(crate) mod machine;
+pub(crate) mod revisions;
 pub(crate) mod schedule;
 pub(crate) mod unsupported;

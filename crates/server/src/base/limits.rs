@@ -154,9 +154,6 @@ pub const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 pub const LOOKUP_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between log lines that say why a starting member does not serve clients yet.
 pub const JOIN_WARNING_INTERVAL: Duration = Duration::from_secs(5);
-/// Maximum difference between the terms of members that count as one restore. The first term of a
-/// restored member is the Unix time in milliseconds, and machines differ in the time that they take.
-pub const SAME_RESTORE_TERMS: u64 = 10 * 60 * 1000;
 /// Time in which calls in flight may finish when the member stops. Those that wait for a working
 /// cluster get the request timeout in addition.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);

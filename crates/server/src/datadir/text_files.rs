@@ -35,7 +35,13 @@ pub const RESTORED: &str = "restored\n";
 /// The file that says that `--root-password` applies, because the member was founded with that flag,
 /// restored or taken over, and has not been ready since.
 pub const UNPROTECTED: &str = "UNPROTECTED";
-/// The file that names the directory of the archive that the member has last opened.
+/// The file that says that the restored state lacks the authentication that its cluster had later.
+pub const NEEDS_AUTH: &str = "NEEDS_AUTH";
+/// See [`RestoreRecord`](super::restore_record::RestoreRecord).
+pub(super) const RESTORE: &str = "RESTORE";
+/// The next version of that file, while it is written.
+pub(super) const UNFINISHED_RESTORE: &str = "RESTORE.new";
+/// The file that names the directory in which the member has last seen an archive.
 const ARCHIVE: &str = "ARCHIVE";
 /// The file that says that the member has no archive in clear to continue.
 const NEEDS_KEY: &str = "NEEDS_KEY";
@@ -44,8 +50,18 @@ const MEMBER_KEY: &str = "MEMBER_KEY";
 /// The first line of that file. The key and its SHA-1 digest follow.
 const MEMBER_KEY_TITLE: &str = "raft-kv member key 1\n";
 /// The text files of a member. Each begins with `raft-kv`.
-pub(super) const TEXT_FILES: [&str; 7] =
-    [MEMBERS, UNFINISHED, ADVERTISED, UNPROTECTED, ARCHIVE, NEEDS_KEY, MEMBER_KEY];
+pub(super) const TEXT_FILES: [&str; 10] = [
+    MEMBERS,
+    UNFINISHED,
+    ADVERTISED,
+    UNPROTECTED,
+    NEEDS_AUTH,
+    RESTORE,
+    UNFINISHED_RESTORE,
+    ARCHIVE,
+    NEEDS_KEY,
+    MEMBER_KEY,
+];
 
 /// Reads the members of the cluster; `None` if the directory has no list.
 ///
@@ -62,7 +78,7 @@ pub fn read_members(path: &Path) -> io::Result<Option<Cluster>> {
 }
 
 /// Reads a file, and fails if it hangs.
-fn read(path: &Path, name: &str) -> io::Result<Vec<u8>> {
+pub(super) fn read(path: &Path, name: &str) -> io::Result<Vec<u8>> {
     wal::FileDisk::open_read_only(path)?.read_file(name)
 }
 
@@ -114,8 +130,8 @@ fn write_in_place(path: &Path, name: &str, text: &str) -> io::Result<()> {
     whole_files::sync_directory(path)
 }
 
-/// Returns whether the archive that the member has last opened is this directory.
-pub fn has_opened_archive(path: &Path, archive: &Path) -> bool {
+/// Returns whether this is the directory in which the member has last seen an archive.
+pub fn has_seen_archive(path: &Path, archive: &Path) -> bool {
     read(path, ARCHIVE).is_ok_and(|bytes| bytes == archive_text(archive).as_bytes())
 }
 
@@ -123,7 +139,7 @@ pub fn has_opened_archive(path: &Path, archive: &Path) -> bool {
 ///
 /// # Errors
 /// The system's error.
-pub fn note_opened_archive(path: &Path, archive: &Path) -> io::Result<()> {
+pub fn note_seen_archive(path: &Path, archive: &Path) -> io::Result<()> {
     write_in_place(path, ARCHIVE, &archive_text(archive))
 }
 
@@ -137,6 +153,14 @@ fn archive_text(archive: &Path) -> String {
 /// The system's error.
 pub fn set_unprotected(path: &Path, is_unprotected: bool) -> io::Result<()> {
     set_marker(path, UNPROTECTED, "raft-kv has yet to apply --root-password\n", is_unprotected)
+}
+
+/// Does the same to the file [`NEEDS_AUTH`].
+///
+/// # Errors
+/// The system's error.
+pub fn set_needs_auth(path: &Path, needs_auth: bool) -> io::Result<()> {
+    set_marker(path, NEEDS_AUTH, "raft-kv was restored without authentication\n", needs_auth)
 }
 
 /// Returns whether the directory has the file `NEEDS_KEY`.
@@ -167,14 +191,18 @@ fn set_marker(path: &Path, name: &str, text: &str, is_set: bool) -> io::Result<(
 /// # Errors
 /// The system's error.
 pub fn write_members(path: &Path, cluster: &Cluster) -> io::Result<()> {
-    let text = encode(cluster);
-    if read(path, MEMBERS).is_ok_and(|kept| kept == text.as_bytes()) {
+    replace(path, (MEMBERS, UNFINISHED), &encode(cluster))
+}
+
+/// Replaces a file like that, by way of an `unfinished` one.
+pub(super) fn replace(path: &Path, (name, unfinished): (&str, &str), text: &str) -> io::Result<()> {
+    if read(path, name).is_ok_and(|kept| kept == text.as_bytes()) {
         return Ok(());
     }
-    let unfinished = path.join(UNFINISHED);
+    let unfinished = path.join(unfinished);
     with_reserve(path, || {
-        write_synced(&unfinished, &text)?;
-        fs::rename(&unfinished, path.join(MEMBERS))
+        write_synced(&unfinished, text)?;
+        fs::rename(&unfinished, path.join(name))
     })?;
     whole_files::sync_directory(path)
 }

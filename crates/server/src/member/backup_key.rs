@@ -2,7 +2,8 @@
 //!
 //! The data directory decides, because the archive may be unreachable. Its file `NEEDS_KEY` says that
 //! the member has no archive in clear. A directory without it may be from an earlier release, a
-//! join or a restore of their data, and must continue its cluster's archive. Its uploader begins none.
+//! join or a restore of their data, and must continue its cluster's archive. Its uploader writes to no
+//! empty archive.
 
 use crate::datadir::text_files::{needs_key, set_needs_key};
 use crate::member::start_error::StartError;

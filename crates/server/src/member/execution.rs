@@ -12,13 +12,13 @@ use crate::base::urls::Url;
 use crate::datadir::etcd_files::EtcdFiles;
 use crate::datadir::exclusion;
 use crate::datadir::layout::{DataDir, has_log};
+use crate::datadir::restore_record::RestoreRecord;
 use crate::datadir::text_files::{FORCED, needs_key, set_needs_key, set_unprotected};
 use crate::member::cancel::{Cancelled, unless_cancelled};
 use crate::member::plan::{Action, Joining};
 use crate::member::start_error::StartError;
 use crate::member::{
-    backup_key, discovery, etcd_import, join, moving, new_cluster, one_cluster, registry,
-    root_password,
+    backup_key, discovery, etcd_import, join, moving, new_cluster, registry, root_password,
 };
 use crate::net::addresses::PeerAddresses;
 use crate::net::connections::accept::LimitedListener;
@@ -48,6 +48,8 @@ pub(super) struct Execution<'a> {
     pub(super) cancelled: Cancelled<'a>,
     /// Whether the member founds its cluster.
     pub(super) founds: bool,
+    /// The record of the cluster that the member has joined, if that was restored.
+    pub(super) joined_restore: Option<RestoreRecord>,
 }
 
 impl Execution<'_> {
@@ -68,15 +70,7 @@ impl Execution<'_> {
             }
             Action::Join(joining) => self.join(joining),
             Action::TakeOver => self.take_over(),
-            Action::Resume(cluster) => {
-                let check = moving::check_not_running(
-                    self.config,
-                    (&cluster, &self.dir.files),
-                    &self.addresses,
-                );
-                self.wait(check)??;
-                self.resume(cluster)
-            }
+            Action::Resume(cluster) => self.resume(cluster),
             Action::Force(cluster) => self.force(cluster, None),
             Action::ForceRestored(cluster) => self.force(cluster, Some(&self.dir.files.clone())),
         }
@@ -97,6 +91,11 @@ impl Execution<'_> {
             let protects = self.founds && auth.root_password.is_some() && follow.urls.is_empty();
             set_unprotected(&self.dir.files, protects).map_err(at)?;
             set_needs_key(&self.dir.files, self.founds).map_err(at)?;
+            match self.joined_restore {
+                Some(record) => record.write(&self.dir.files),
+                None => RestoreRecord::remove(&self.dir.files),
+            }
+            .map_err(at)?;
         }
         backup_key::note_choice(self.config, &self.dir.files);
         if !self.config.bootstrap.forces_new_cluster {
@@ -168,11 +167,21 @@ impl Execution<'_> {
         match joining {
             None => self.found(cluster),
             // The records hold all that a founder has lost.
-            Some(it) if it.owner == Some(cluster.identity()) => self.run(Action::Resume(cluster)),
+            Some(it) if it.owner == Some(cluster.identity()) => self.resume(cluster),
             Some(it) if !it.join.urls.is_empty() => self.join(it),
             Some(Joining { owner: Some(_), .. }) => Err(StartError::MembersLost(path)),
             Some(_) => Err(StartError::NothingThere(path)),
         }
+    }
+
+    fn resume(&mut self, cluster: Cluster) -> Result<(Cluster, Sockets), StartError> {
+        let check =
+            moving::check_not_running(self.config, (&cluster, &self.dir.files), &self.addresses);
+        self.wait(check)??;
+        if let Some(join) = self.meet_neighbours(&cluster)? {
+            return self.join(Joining { join, owner: None, unresolved: None });
+        }
+        self.bind(&cluster).map(|sockets| (cluster, sockets))
     }
 
     fn join(&mut self, joining: Joining) -> Result<(Cluster, Sockets), StartError> {
@@ -182,12 +191,9 @@ impl Execution<'_> {
         // A member must have a place for its data before it is added.
         self.lock()?;
         join.request.member_id = owner.map_or(0, |owner| owner.member);
-        let cluster = self.wait(async {
-            tokio::select! {
-                asked = join::ask_members(&self.addresses.dialer, &join) => asked.map_err(StartError::Join),
-                error = one_cluster::turn_away(&sockets) => Err(error.into()),
-            }
-        })??;
+        let asked = self.wait(join::ask_members(&self.addresses.dialer, &join))?;
+        let (cluster, restore) = asked.map_err(StartError::Join)?;
+        self.joined_restore = restore;
         if cluster.known.is_gone(cluster.own.into()) {
             return Err(StartError::Removed(self.dir.root.clone()));
         }
@@ -208,9 +214,9 @@ impl Execution<'_> {
             return Err(StartError::MayStillRun(why));
         }
         let sockets = self.bind(&cluster)?;
-        let archived = new_cluster::archived_revision(self.config.backup.as_ref());
-        let used = unless_cancelled(archived, self.cancelled)?;
-        new_cluster::follow_flag(&self.lock()?, &mut cluster, &self.addresses, used)?;
+        let archived = new_cluster::archived_revision(self.config.backup.as_ref(), true);
+        let archived = unless_cancelled(archived, self.cancelled)?;
+        new_cluster::follow_flag(&self.lock()?, &mut cluster, &self.addresses, archived)?;
         Ok((cluster, sockets))
     }
 

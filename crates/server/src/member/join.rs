@@ -5,6 +5,7 @@ use crate::base::identity::Id;
 use crate::base::limits::{DIAL_BACKOFF_MAX, JOIN_TIMEOUT, PEER_HANDSHAKE_TIMEOUT};
 use crate::base::logging::warnings::warn_rate_limited;
 use crate::base::urls::Url;
+use crate::datadir::restore_record::RestoreRecord;
 use crate::net::dialer::Dialer;
 use crate::node::peers::calls;
 use crate::rpc::call::status;
@@ -15,20 +16,20 @@ use std::sync::Arc;
 use std::time::Instant;
 use tonic::{Code, Status};
 
-/// Asks members in turn, until one tells the cluster.
+/// Asks members in turn, until one describes the cluster, and the restore with which it began.
 ///
 /// # Errors
 /// Why one refuses, or why none has responded within [`JOIN_TIMEOUT`].
 pub async fn ask_members(
     dialer: &Dialer,
     Join { urls, request }: &Join,
-) -> Result<Cluster, String> {
+) -> Result<(Cluster, Option<RestoreRecord>), String> {
     let began = Instant::now();
     loop {
         let mut failures = Vec::new();
         for url in urls {
             match ask(dialer, url, request).await {
-                Ok(cluster) => return Ok(cluster),
+                Ok(told) => return Ok(told),
                 Err(status) if lacks_permission(&status) => {
                     let why = format!(
                         "{url} is a client port with authentication ({}); name peer URLs in --join",
@@ -72,14 +73,14 @@ pub(super) async fn ask(
     dialer: &Dialer,
     url: &Url,
     request: &JoinRequest,
-) -> Result<Cluster, Status> {
+) -> Result<(Cluster, Option<RestoreRecord>), Status> {
     let (mut client, _) = calls::connect(dialer, url, 2 * PEER_HANDSHAKE_TIMEOUT)
         .await
         .map_err(Status::unavailable)?;
     let response = tokio::time::timeout(JOIN_TIMEOUT, client.join(request.clone())).await;
     let response =
         response.map_err(|_| Status::unavailable("timed out waiting for a response"))??;
-    let JoinResponse { cluster_id, member_id, first, version, members, leaving, removed } =
+    let JoinResponse { cluster_id, member_id, first, version, members, leaving, removed, restore } =
         response.into_inner();
     let known = Members {
         version,
@@ -91,6 +92,6 @@ pub(super) async fn ask(
     let cluster = Cluster { id: Id(cluster_id), own: Id(member_id), first, known };
     cluster
         .is_valid()
-        .then_some(cluster)
+        .then_some((cluster, restore.map(RestoreRecord::decode)))
         .ok_or_else(|| Status::unknown("the response does not list this member"))
 }

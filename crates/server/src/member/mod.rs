@@ -17,6 +17,7 @@ mod plan;
 mod registry;
 mod repair;
 pub mod restore;
+mod restoring;
 mod root_password;
 pub mod run;
 pub mod running;

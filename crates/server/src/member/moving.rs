@@ -150,7 +150,7 @@ async fn search_peers(service: &MemberHandle, advertised: &[Url]) {
     let urls: BTreeSet<Url> = known.present().flat_map(|member| addresses.of(member)).collect();
     let ask = async |url: Url| {
         let id = member_at(&addresses.dialer, &url).await.filter(|id| *id != cluster.own.into())?;
-        let told = join::ask(&addresses.dialer, &url, &request).await;
+        let told = join::ask(&addresses.dialer, &url, &request).await.map(|it| it.0);
         let told = told.ok().filter(|told| told.id == cluster.id)?;
         addresses.hint(id, [url]);
         if told.known.version > known.version {

@@ -5,7 +5,7 @@ use crate::base::identity::Id;
 use crate::base::os::random::random_u64;
 use crate::base::urls::Url;
 use crate::datadir::exclusion;
-use crate::datadir::old_directories::unchecked_revision;
+use crate::datadir::restore_record::RestoreRecord;
 use crate::datadir::text_files::{self, FORCED};
 use crate::member::cancel::unless_cancelled;
 use crate::member::join;
@@ -62,7 +62,8 @@ pub fn force_new_cluster(
     }
     // The file `MEMBERS` and the mark of an exclusion may know more than the log.
     let has_voters = cluster.known.present().any(|it| it.id != own.id && !it.is_learner);
-    let bump = Bump { is_behind: has_voters || exclusion::find(data_dir).is_some(), ..bump };
+    let is_behind = bump.is_behind || has_voters || exclusion::find(data_dir).is_some();
+    let bump = Bump { is_behind, clock: clock_revision(), ..bump };
     let log = (cluster.identity(), wal::Options::default());
     let (members, forced) = replica::force_new_cluster(
         locked,
@@ -75,7 +76,7 @@ pub fn force_new_cluster(
     .map_err(at)?;
     cluster.known = members;
     text_files::write_members(data_dir, cluster).map_err(at)?;
-    exclusion::clear(data_dir).map_err(at)?;
+    RestoreRecord::remove(data_dir).and_then(|()| exclusion::clear(data_dir)).map_err(at)?;
     Ok(forced)
 }
 
@@ -87,7 +88,12 @@ pub(super) fn first_term() -> Term {
     Term(SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64))
 }
 
-/// Forces a new cluster for `--force-new-cluster`, and records that the flag has acted. `used` is
+/// Returns the revision of this machine's clock.
+pub fn clock_revision() -> i64 {
+    replica::clock_revision(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
+}
+
+/// Forces a new cluster for `--force-new-cluster`, and records that the flag has acted. `archived` is
 /// the [`archived_revision`].
 ///
 /// # Errors
@@ -96,7 +102,7 @@ pub(super) fn follow_flag(
     locked: &LockedDisk<FileDisk>,
     cluster: &mut Cluster,
     addresses: &PeerAddresses,
-    used: i64,
+    archived: i64,
 ) -> Result<(), StartError> {
     let data_dir = locked.disk().path();
     let at = StartError::at(data_dir);
@@ -114,25 +120,31 @@ pub(super) fn follow_flag(
     if let Some(warning) = unchecked_members(cluster, addresses) {
         warn!("{warning}");
     }
-    let bump = Bump { used, ..Bump::default() };
+    let bump = Bump { archived, ..Bump::default() };
     let forced = force_new_cluster(locked, None, &mut drop, cluster, bump, None)?;
     let recorded = text_files::with_reserve(data_dir, || fs::write(data_dir.join(FORCED), ""));
     recorded.and_then(|()| whole_files::sync_directory(data_dir)).map_err(at)?;
+    forced.fallback.into_iter().for_each(|fallback| warn!("{fallback}"));
     let (revision, kept_revision) = (forced.first.0, forced.kept.0);
     warn!(revision, kept_revision, "forced a new cluster with this member as its only member");
     Ok(())
 }
 
-/// Returns the highest revision in the member's archive. An archive that is empty or cannot be
-/// listed must not prevent a recovery, so that is only logged.
-pub(super) async fn archived_revision(backup: Option<&BackupConfig>) -> i64 {
+/// Returns the highest revision in the member's archive. An archive that cannot be listed, or is empty
+/// although it `was_used`, must not prevent a recovery, so that is only logged.
+pub(super) async fn archived_revision(backup: Option<&BackupConfig>, was_used: bool) -> i64 {
     let Some(backup) = backup else { return 0 };
     let report = |error: &io::Error| warn!(%error, "cannot list the archive; retrying");
-    let highest = Archive::highest_revision_at(backup.location.clone(), true, report).await;
-    highest.unwrap_or_else(|error| {
-        warn!(%error, "{}", unchecked_revision("the archive's"));
-        0
-    })
+    let highest = Archive::highest_revision_at(backup.location.clone(), was_used, report).await;
+    highest.inspect_err(|error| warn!("{}", unchecked_revision(error))).unwrap_or(0)
+}
+
+/// Returns the warning for an archive whose highest revision is unknown because of an `error`.
+pub fn unchecked_revision(error: &dyn std::fmt::Display) -> String {
+    format!(
+        "cannot compare the revision with the archive's ({error}); check that this machine's date is \
+         right"
+    )
 }
 
 /// Returns a warning if other members have no known address, as after the loss of `MEMBERS`.
@@ -186,7 +198,7 @@ pub fn check_all_stopped(
                 request.member_id = id.0;
                 let told =
                     unless_cancelled(join::ask(&addresses.dialer, &url, &request), cancelled)?;
-                if !told.is_ok_and(|told| told.id != cluster.id) {
+                if !told.is_ok_and(|(told, _)| told.id != cluster.id) {
                     return Err(StartError::StillRuns(format!("{} at {url}", Id::from(id))));
                 }
             }

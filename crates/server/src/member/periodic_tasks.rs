@@ -1,7 +1,7 @@
 //! The list of a member's periodic tasks. They run on its main thread, and end with that runtime.
 
 use crate::base::limits::JOIN_WARNING_INTERVAL;
-use crate::member::members;
+use crate::member::{members, restoring};
 use crate::node::handle::MemberHandle;
 use crate::node::monitors::{crowding, declared, health, resources, space};
 use crate::node::standby;
@@ -18,6 +18,7 @@ pub(super) fn start(control: &Handle, service: &Arc<MemberHandle>, inbox: &NodeI
     tasks::spawn_on(control, resources::follow(service(), inbox.clone()));
     tasks::spawn_on(control, standby::report_following(service(), inbox.clone()));
     tasks::spawn_on(control, resources::shed_connections(service()));
+    tasks::spawn_on(control, restoring::complete(service()));
     tasks::spawn_on(control, crowding::watch(service()));
     tasks::spawn_on(control, declared::keep_current(service(), inbox.clone()));
 }

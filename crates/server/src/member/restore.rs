@@ -2,6 +2,7 @@
 
 use crate::base::cluster::Cluster;
 use crate::datadir::layout::{DataDir, FOLDER, GUARD, GUARD_TEXT};
+use crate::datadir::restore_record::RestoreRecord;
 use crate::datadir::text_files::{self, is_own_text};
 use crate::datadir::write_behind::WriteBehind;
 use crate::member::new_cluster::first_term;
@@ -31,6 +32,8 @@ type Give<'a> = &'a dyn Fn(&Path) -> io::Result<()>;
 pub struct RestoreTarget {
     dir: DataDir,
     cluster: Cluster,
+    /// The record for the directory, unless the cluster is new or a trial.
+    pub record: Option<RestoreRecord>,
 }
 
 impl RestoreTarget {
@@ -48,7 +51,8 @@ impl RestoreTarget {
         }
         let cluster =
             founders(&given, given.value("name")).map_err(|error| error.to_string())?.cluster;
-        let target = RestoreTarget { dir: DataDir::new(&Config::data_dir_of(&given)), cluster };
+        let dir = DataDir::new(&Config::data_dir_of(&given));
+        let target = RestoreTarget { dir, cluster, record: None };
         target.check_empty().map_err(|error| target.failure(&error))?;
         Ok(target)
     }
@@ -99,6 +103,7 @@ impl RestoreTarget {
             let _ = fs::remove_file(folder.join(wal::RESERVE_NAME));
         }
         let _locked = fill_part(&part, &self.cluster, dataset, pace)?;
+        self.record.map_or(Ok(()), |record| record.write(&part.contents()))?;
         give(part.root())?;
         self.dir.remove_old_guard()?;
         part.publish()
@@ -131,6 +136,7 @@ pub(super) fn fill_part(
     let founders = cluster.first.clone();
     if !dataset.auth.is_enabled() {
         text_files::set_unprotected(&path, true)?;
+        text_files::set_needs_auth(&path, dataset.needs_auth)?;
     }
     // Data of etcd has the first level. Other data may have been archived in clear.
     let is_new = dataset.source_level.is_none_or(|it| it == FeatureLevel::FIRST);

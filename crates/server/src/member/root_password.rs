@@ -7,7 +7,7 @@
 use crate::base::limits::JOIN_WARNING_INTERVAL;
 use crate::base::os::service_manager;
 use crate::datadir::layout::DataDir;
-use crate::datadir::text_files::{UNPROTECTED, set_unprotected};
+use crate::datadir::text_files::{NEEDS_AUTH, UNPROTECTED, set_needs_auth, set_unprotected};
 use crate::member::start_error::StartError;
 use crate::node::client;
 use crate::node::exit::Exit;
@@ -30,6 +30,20 @@ pub(super) fn read(config: &Config) -> Result<Option<String>, StartError> {
     password.map_err(|why| StartError::Config(ConfigError::Conflict(why)))
 }
 
+/// Refuses to serve a restored state without the authentication that its cluster had later.
+pub(super) fn require_choice(config: &Config, dir: &DataDir) -> Result<(), StartError> {
+    let marker = dir.files.join(NEEDS_AUTH);
+    if config.auth.root_password.is_some() || !marker.exists() {
+        return Ok(());
+    }
+    Err(StartError::Config(ConfigError::Conflict(format!(
+        "the restored state is from before its cluster turned authentication on, so any client could \
+         read and change it. To turn it on again, start with --root-password-file. To serve any \
+         client, delete {}",
+        marker.display()
+    ))))
+}
+
 /// Returns the password if this start must apply it.
 pub(super) fn pending(config: &Config, dir: &DataDir) -> Result<Option<String>, StartError> {
     if dir.files.join(UNPROTECTED).exists() { read(config) } else { Ok(None) }
@@ -49,8 +63,9 @@ pub(super) async fn apply(service: &MemberHandle, pending: Option<String>) {
     if pending.is_some() && service.published.load().cluster.auth.is_enabled() {
         info!("authentication is enabled");
     }
-    if let Err(error) = set_unprotected(&service.setup.dir.files, false) {
-        warn!(%error, "cannot remove the file {UNPROTECTED}");
+    let files = &service.setup.dir.files;
+    if let Err(error) = set_needs_auth(files, false).and_then(|()| set_unprotected(files, false)) {
+        warn!(%error, "cannot remove the files {NEEDS_AUTH} and {UNPROTECTED}");
     }
 }
 

@@ -10,6 +10,7 @@ use crate::base::urls::Url;
 use crate::base::version::{API_VERSION, VERSION};
 use crate::member::last_check::check_and_repair;
 use crate::member::periodic_tasks::{self, never_joined};
+use crate::member::restoring;
 use crate::member::root_password;
 use crate::member::server_name::ServerName;
 use crate::member::start_error::StartError;
@@ -88,6 +89,7 @@ impl Running {
         let mut joining = std::pin::pin!(async {
             self.publish_and_catch_up().await;
             root_password::apply(&self.service, password).await;
+            restoring::until_ready(&self.service).await;
         });
         let progress = || {
             let missing_bytes = self.service.missing_bytes.load(Ordering::Relaxed);

@@ -12,7 +12,7 @@ use crate::member::open_data::open_data;
 use crate::member::plan::{Action, Plan, plan};
 use crate::member::running::{Loss, Running};
 use crate::member::start_error::StartError;
-use crate::member::{backup_key, moving, root_password, threads};
+use crate::member::{backup_key, moving, restoring, root_password, threads};
 use crate::net::addresses::PeerAddresses;
 use crate::net::key_material::KeyMaterial;
 use crate::node::exit::{Exit, Halt};
@@ -84,6 +84,7 @@ impl Planned {
     ) -> Result<Running, StartError> {
         let Planned { config, keys, dir, locked, plan } = self;
         let action = plan.action?;
+        root_password::require_choice(&config, &dir)?;
         if locked.is_none() && !matches!(action, Action::TakeOver) {
             foreign_files::warn_of_others(&config);
         }
@@ -99,6 +100,7 @@ impl Planned {
             locked,
             cancelled,
             founds: false,
+            joined_restore: None,
         };
         let (cluster, sockets) = execution.run(action)?;
         let locked = execution.prepare_directory(plan.sets_aside)?;
@@ -111,6 +113,7 @@ impl Planned {
                 config.sizes.with(config.sizes.memory, disk.volume_bytes()),
             ),
             member_key: read_member_key(&dir.files),
+            restore: restoring::settle_record(&config, &dir)?,
             config,
             dir,
             disk,

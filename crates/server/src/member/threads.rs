@@ -128,6 +128,7 @@ fn new_service(
         compaction_hashes,
         access: Access::new(Identifier::new(config.auth.clone(), setup.keys.tokens.clone())),
         declared: watch::Sender::new(declared::of_config(&config)),
+        contested_at: Default::default(),
         crowding: Default::default(),
         connections: Default::default(),
         lease_uses: Default::default(),
@@ -182,7 +183,7 @@ fn silence_min(election: Duration, heartbeat: Duration) -> Option<Duration> {
 }
 
 fn replica_config(
-    Setup { config, cluster, sizes, .. }: &Setup,
+    Setup { config, cluster, sizes, restore, .. }: &Setup,
 ) -> Result<replica::Config, StartError> {
     let tick = tick(config);
     let ticks = |time: Duration| (time.as_micros() / tick.as_micros().max(1)) as u32;
@@ -205,6 +206,7 @@ fn replica_config(
         spare_key: SimpleToken::new_key().ok_or_else(|| io::Error::other("no random numbers"))?,
         members: cluster.first.clone(),
         known_members: cluster.known.clone(),
+        planned_members: restore.and_then(|it| it.planned).unwrap_or(0),
         tick,
         request_ticks_max: ticks(config.request_timeout()),
         admitted_bytes_max: config.sizes.memory.admitted,

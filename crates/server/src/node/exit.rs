@@ -74,8 +74,7 @@ impl fmt::Display for Exit {
             }
             Exit::RestoredTwice(url) => write!(
                 f,
-                "another member was restored at the same time, at {url}; joining it, because no \
-                 client has written here"
+                "another member was restored from the same data, at {url}; joining it"
             ),
             Exit::NoTokenKey => f.write_str("cannot generate a key for tokens"),
             Exit::CannotFollow => f.write_str(

@@ -72,6 +72,8 @@ pub struct MemberHandle {
     pub started: SystemTime,
     /// This member's part of its health report.
     pub declared: watch::Sender<replica::Declared>,
+    /// The last time at which a caller without the members' key claimed that this member must stop.
+    pub contested_at: arc_swap::ArcSwapOption<Instant>,
     /// The teams that may add no more history or leases.
     pub crowding: Crowding,
     /// Ids of leases whose clients choose none.

@@ -6,6 +6,7 @@ use crate::base::urls::Url;
 use crate::base::version::Build;
 use crate::datadir::exclusion;
 use crate::datadir::layout::DataDir;
+use crate::datadir::restore_record::RestoreRecord;
 use crate::net::addresses::PeerAddresses;
 use crate::net::key_material::KeyMaterial;
 use crate::node::exit::{Exit, Halt};
@@ -31,6 +32,8 @@ pub struct Setup {
     pub keys: KeyMaterial,
     /// The members' key, as it was known at the start; empty if it was not.
     pub member_key: Bytes,
+    /// The record of the restore with which the cluster began, as it was at the start.
+    pub restore: Option<RestoreRecord>,
     pub build: Build,
     pub metrics: Arc<Metrics>,
     pub audit: Option<AuditLog>,

@@ -18,6 +18,8 @@ pub struct BackupConfig {
     pub location: Location,
     /// Whether it is encrypted.
     pub encryption: Encryption,
+    /// Whether the backup may begin again in a directory that has been emptied.
+    pub begins_again: bool,
     /// The interval and the retention.
     pub schedule: Schedule,
 }
@@ -99,7 +101,14 @@ pub fn backup_config(
             short.as_secs()
         ));
     }
-    Ok(Some(BackupConfig { location, encryption, schedule }))
+    let begins_again = given.is_on("backup-begin-again");
+    if begins_again {
+        warnings.push(
+            "--backup-begin-again would hide a missing mount; remove it once the backup runs"
+                .to_owned(),
+        );
+    }
+    Ok(Some(BackupConfig { location, encryption, begins_again, schedule }))
 }
 
 fn schedule(given: &Flags) -> Result<Schedule, ConfigError> {

@@ -7,6 +7,7 @@ use crate::settings::discovery::{self, Discovery};
 use crate::settings::error::ConfigError;
 use crate::settings::flags::Flags;
 use crate::settings::registry::{self, Registry};
+use crate::settings::typed_values::number;
 use crate::settings::typed_values::{invalid, urls};
 use proto::members::JoinRequest;
 use replica::Member;
@@ -38,6 +39,8 @@ pub struct Bootstrap {
     pub etcd_wal_dir: Option<PathBuf>,
     /// `--wait-for-founders` if it is given. It applies until the cluster has had a leader.
     pub waits_for_founders: Option<bool>,
+    /// `--planned-members`, which lowers the plan of a restore.
+    pub planned_members: Option<usize>,
 }
 
 /// The source of a cluster's founders.
@@ -92,6 +95,10 @@ impl Bootstrap {
             repeats_forcing: given.is_on("repeat-force-new-cluster"),
             imports_etcd_data,
             etcd_wal_dir: Some(given.value("wal-dir")).filter(|it| !it.is_empty()).map(Into::into),
+            planned_members: (given.given("planned-members"))
+                .map(|_| number(given, "planned-members", 1, replica::MEMBERS_MAX as u64))
+                .transpose()?
+                .map(|it| it as usize),
             waits_for_founders: (given.given("wait-for-founders"))
                 .map(|_| given.is_on("wait-for-founders")),
         })

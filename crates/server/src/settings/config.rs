@@ -98,6 +98,19 @@ pub struct Config {
 }
 
 impl Config {
+    /// Returns the distinct URLs of `--join`, without those that this member advertises.
+    pub fn neighbours(&self) -> Vec<Url> {
+        let own = [&self.bootstrap.advertised, &self.advertise_client_urls];
+        let joins = self.bootstrap.join.iter().flatten().filter(|it| it.request.adds);
+        let mut urls: Vec<Url> = Vec::new();
+        for url in joins.flat_map(|it| &it.urls) {
+            if !urls.contains(url) && !own.iter().any(|it| it.contains(url)) {
+                urls.push(url.clone());
+            }
+        }
+        urls
+    }
+
     /// Returns the data directory that the flags name, without reading it.
     pub(crate) fn data_dir_of(given: &Flags) -> PathBuf {
         match given.value("data-dir") {

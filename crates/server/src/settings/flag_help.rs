@@ -9,7 +9,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Addresses", "listen-* advertise-client-urls initial-advertise-peer-urls"),
     (
         "Founding and joining a cluster",
-        "initial-cluster* join replace wait-for-founders import-etcd-data wal-dir",
+        "initial-cluster* join replace wait-for-founders planned-members import-etcd-data wal-dir",
     ),
     (
         "Changing and upgrading a cluster",

@@ -172,6 +172,11 @@ pub static FLAGS: &[Flag] = &[
     ).list().own(),
     served("replace", "", "with --join: name or ID of a failed member to replace").own(),
     served(
+        "planned-members",
+        "",
+        "lower the number of members that a restored cluster waits for, if their machines are gone",
+    ).own(),
+    served(
         "wait-for-founders",
         "true",
         "elect a new cluster's first leader only when all of its members run, so that a wiped \
@@ -239,6 +244,8 @@ pub static FLAGS: &[Flag] = &[
         "file from `raft-kv backup keygen`; its first key encrypts the archive, and all decrypt",
     ).own(),
     served("backup-unencrypted", "", "allow an unencrypted new archive if there is no --backup-key-file")
+        .off().own(),
+    served("backup-begin-again", "", "allow a new backup in an archive directory that has been emptied")
         .off().own(),
     served(
         "backup-verify-interval",

@@ -79,6 +79,9 @@ pub struct Manifest {
     /// The secret by which members recognize each other. Feature level 21.
     #[prost(bytes = "bytes", tag = "27")]
     pub member_key: ::prost::bytes::Bytes,
+    /// Whether the cluster is restored, and awaits a `RaiseRevision`. Feature level 22.
+    #[prost(bool, tag = "28")]
+    pub is_revision_due: bool,
 }
 /// The identity of the history that a cluster's data has, and those before it.
 #[derive(Clone, PartialEq, ::prost::Message)]

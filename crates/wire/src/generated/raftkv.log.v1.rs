@@ -246,7 +246,7 @@ pub struct RevokeCertificates {
 pub struct FollowChange {
     #[prost(
         oneof = "follow_change::Step",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29"
     )]
     pub step: ::core::option::Option<follow_change::Step>,
 }
@@ -325,7 +325,26 @@ pub mod follow_change {
         Rejoin(u64),
         #[prost(message, tag = "28")]
         Learn(super::Learn),
+        #[prost(message, tag = "29")]
+        Failover(super::Failover),
     }
+}
+/// A step of a promotion without the source.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Failover {
+    /// The revision of the proposer's clock.
+    #[prost(int64, tag = "1")]
+    pub clock_revision: i64,
+    /// The session of a fenced cluster, as in `take_back`. Absent for a standby.
+    #[prost(uint64, optional, tag = "2")]
+    pub session: ::core::option::Option<u64>,
+}
+/// Raises the revision of a restored cluster, if `Manifest.is_revision_due` is set.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RaiseRevision {
+    /// The revision, by the proposer's clock. A lower one changes nothing.
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
 }
 /// Replaces `Following.learned`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -379,6 +379,7 @@ impl Cluster {
                 cache_bytes,
                 ..SpaceLimits::default()
             },
+            planned_members: 0,
             leader_priority: if self.scenario.has_priorities { id.0 as u32 } else { 0 },
             support: self.support_of(id),
         }

@@ -5,7 +5,7 @@ use crate::machine::{Operation, Request};
 use crate::operators::Order;
 use crate::rules::keys;
 use crate::world::World;
-use replica::{FeatureLevel, Following, takeover_skip};
+use replica::Following;
 use std::time::Duration;
 use store::View;
 use tokio::time::Instant;
@@ -69,7 +69,7 @@ impl World {
             Step::Copy(_) if after.partial().is_none() => self.check_copy(side),
             Step::Begin(_) => self.life().is_cutover_overruled = false,
             Step::Promote(_) => self.check_switchover(side),
-            Step::TakeOver(_) | Step::TakeBack(_) => self.check_failover(side, before),
+            _ if Following::is_failover(step) => self.check_failover(side, before),
             Step::StepDown(_) if before.successor() != after.successor() => {
                 self.check_step_down(side)
             }
@@ -153,15 +153,8 @@ impl World {
         if before.counterpart() != other.id.get() {
             life.side(side).predecessor = None;
         }
-        // Both skip the same number of revisions, so only clocks could order two such promotions.
-        let unseen = other.following().generation() - life.side(side).known_generation;
-        // A restore keeps the generation of such a promotion, but no other sign of it.
-        let is_restored_failover = life.restored_at.is_some()
-            && !is_in_contact
-            && unseen >= takeover_skip(FeatureLevel::LATEST);
-        if other.following().was_source_lost() && unseen > 0 || is_restored_failover {
-            life.newest = None;
-        }
+        // The clock orders two promotions without the source, whatever each cluster knows.
+        assert!(cluster.following().generation() > other.following().generation());
     }
 
     fn note_promotion(&self, side: Side) {

@@ -280,7 +280,10 @@ impl World {
         users.revision += 1_000_000_000;
         machine.auth = replica::Auth::from_etcd(users).unwrap().into();
         if self.one_in(2) {
-            machine.store = machine.store.bumped(1_000_000_000).unwrap();
+            let kept = machine.revision();
+            let first =
+                replica::first_revision(kept, 0, replica::Raise::ToClock(self.clock_revision()));
+            machine.store = machine.store.bumped(first.revision.abs_diff(kept)).unwrap();
         }
         let cluster = self.cluster(side);
         cluster.id.set(cluster.id.get() + 0x100 * self.below(2));

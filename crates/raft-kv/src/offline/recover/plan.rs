@@ -172,7 +172,7 @@ mod tests {
             data_dirs: Vec::new(),
             new_cluster,
             discard_readable_data,
-            bump_revision: 0,
+            bump_revision: None,
             archive: crate::archive_source::ArchiveFlags::of(String::new()),
         }
     }

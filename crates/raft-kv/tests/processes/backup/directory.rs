@@ -62,7 +62,7 @@ fn restored_cluster_keeps_users_refuses_old_tokens_and_begins_a_history() {
         }
         assert_eq!(stdout(client(&cluster, &format!("{ROOT} get key")).await), "key\nold\n");
         let bumped = put(&cluster, &format!("{ROOT} key new")).await;
-        assert_eq!(bumped, last + 1_000_000_001);
+        assert!(bumped > last + 1_000_000_000_000);
         until_archived(&cluster, bumped, ROOT).await;
 
         let histories = archive.histories().await;
@@ -199,5 +199,79 @@ fn restart_without_the_mount_fails_the_backup_until_it_returns() {
         assert!(!path.exists());
         fs::rename(&away, &path).unwrap();
         until_archived(&cluster, put(&cluster, "key value").await, "").await;
+    });
+}
+
+#[test]
+fn emptied_directory_gets_a_new_backup_only_with_the_flag_unlike_a_new_url() {
+    block_on(async {
+        let [mount, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let mut cluster = Archive::in_directory(mount.path()).start_cluster(1).await;
+        until_archived(&cluster, 1, "").await;
+        for is_restarted in [false, true] {
+            if is_restarted {
+                cluster.members[0].kill();
+                cluster.members[0].start();
+                cluster.wait_until_serving().await;
+            } else {
+                mount
+                    .path()
+                    .read_dir()
+                    .unwrap()
+                    .for_each(|it| fs::remove_dir_all(it.unwrap().path()).unwrap());
+            }
+            let error = async || status(&cluster, "").await["error"].to_string();
+            until("the backup fails", async || error().await.contains("--backup-begin-again"))
+                .await;
+        }
+        let new_url = Archive::in_directory(other.path()).url;
+        for (flag, value) in [("backup-begin-again", "true"), ("backup-url", &new_url)] {
+            let member = &mut cluster.members[0];
+            member.kill();
+            member.remove_flag("backup-begin-again");
+            member.set_flag(flag, value);
+            member.start();
+            cluster.wait_until_serving().await;
+            until_archived(&cluster, put(&cluster, "key value").await, "").await;
+        }
+    });
+}
+
+#[test]
+fn state_from_before_authentication_serves_only_after_a_decision() {
+    block_on(async {
+        let folder = tempfile::tempdir().unwrap();
+        let archive = Archive::in_directory(folder.path());
+        let mut cluster = archive.start_cluster(1).await;
+        let open = put(&cluster, "key old").await;
+        assert_prints(&client(&cluster, "auth enable").await, false, &["root"]);
+        until_archived(&cluster, put(&cluster, "key newer").await, "").await;
+        let early = format!("restore --data-dir={}", cluster.folder().join("early").display());
+        assert!(
+            !String::from_utf8_lossy(&archive.command(&early).await.stderr).contains("NEEDS_AUTH")
+        );
+        for words in ["user add root:secret", "user grant-role root root", "auth enable"] {
+            stdout(client(&cluster, words).await);
+        }
+        until_archived(&cluster, put(&cluster, &format!("{ROOT} key new")).await, ROOT).await;
+        let history = archive.histories().await[0]["name"].as_str().unwrap().to_owned();
+        let flags = format!("--history={history} --to-revision={open}");
+        for has_password in [true, false] {
+            let member = &mut cluster.members[0];
+            member.kill();
+            member.remove_flag("root-password");
+            assert_prints(&archive.restore(member, &flags).await, true, &["NEEDS_AUTH"]);
+            crate::support::members::is_refused(member, "turned authentication on").await;
+            if has_password {
+                member.set_flag("root-password", "secret");
+            } else {
+                fs::remove_file(member.files_dir().join("NEEDS_AUTH")).unwrap();
+            }
+            let logged = member.log().len();
+            member.start();
+            member.says("ready to serve", logged).await;
+            assert!(!member.files_dir().join("NEEDS_AUTH").exists());
+            assert_eq!(client(&cluster, "get key").await.status.success(), !has_password);
+        }
     });
 }

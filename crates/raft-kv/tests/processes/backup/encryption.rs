@@ -130,3 +130,19 @@ fn restore_of_an_encrypted_cluster_begins_no_archive_in_clear() {
         is_refused(member, REFUSAL).await;
     });
 }
+
+#[test]
+fn member_without_a_choice_writes_to_no_empty_archive() {
+    block_on(async {
+        let [folder, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let mut cluster = Archive::in_directory(folder.path()).start_cluster(1).await;
+        assert_archives(&mut cluster).await;
+        let member = &mut cluster.members[0];
+        member.terminate();
+        make_no_choice(member, &Archive::in_directory(other.path()));
+        let logged = member.log().len();
+        member.start();
+        member.says(REFUSAL, logged).await;
+        assert_eq!(std::fs::read_dir(other.path()).unwrap().count(), 0);
+    });
+}

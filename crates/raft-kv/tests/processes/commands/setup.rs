@@ -147,7 +147,7 @@ fn installed_cluster_authenticates_from_its_start_grows_and_is_restored() {
     site.install("m1", "--force --new", false, "no cluster to join");
     site.setup("install raft-kv-cluster/m1.bundle --root new --new", false, "no cluster to join");
     site.setup("install first.bundle --root new --new", false, "already holds a backup");
-    site.install("m1", "--force --restore", true, "authentication is on");
+    site.install("m1", "--force --restore --planned-members=1", true, "authentication is on");
     let _restored = site.start("m1");
     site.wait_for("m1");
     assert_prints(&site.client(app, "get /shop/greeting"), true, &["hello"]);

@@ -35,13 +35,17 @@ fn compaction_takes_a_time_and_ttls_take_units() {
 }
 
 #[test]
-fn restore_warns_of_variables_that_differ_from_its_flags() {
+fn restore_refuses_a_variable_whose_flag_is_absent() {
     let folder = tempfile::tempdir().unwrap();
-    let mut restore = raft_kv("backup restore --name=m1");
-    restore.current_dir(folder.path()).envs([("ETCD_NAME", "m1"), ("ETCD_DATA_DIR", "data")]);
-    let output = restore.run();
-    assert_prints(&output, false, &["ignores ETCD_DATA_DIR"]);
-    assert!(!String::from_utf8_lossy(&output.stderr).contains("ETCD_NAME"), "{output:?}");
+    let restore = |flags: &str| {
+        let mut restore = raft_kv(&format!("backup restore {flags}"));
+        restore.current_dir(folder.path()).envs([("ETCD_NAME", "m1"), ("ETCD_DATA_DIR", "data")]);
+        restore.env("ETCD_INITIAL_CLUSTER_TOKEN", "etcd-cluster").run()
+    };
+    assert_prints(&restore("--name=m1"), false, &["ETCD_DATA_DIR is set", "--data-dir="]);
+    assert_prints(&restore("--data-dir=other"), false, &["ETCD_NAME is set"]);
+    assert_prints(&restore("--data-dir=other --name=m2"), false, &["no archive is named"]);
+    assert_eq!(folder.path().read_dir().unwrap().count(), 0);
 }
 
 #[test]

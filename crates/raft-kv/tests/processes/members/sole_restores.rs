@@ -8,7 +8,7 @@ use tokio::net::{TcpListener, TcpSocket};
 
 use crate::support::archive::Archive;
 use crate::support::cluster::{Cluster, Kind, Member, wait_until_member_serves};
-use crate::support::command::{Run as _, client, put, raft_kv, stdout};
+use crate::support::command::{Run as _, assert_prints, client, put, raft_kv, stdout};
 use crate::support::distant;
 use crate::support::store::until;
 
@@ -36,6 +36,29 @@ fn restore_alone_with(member: &Member, file: &Path, flags: &str) {
     let alone = format!("--initial-cluster={}={}", member.name, member.peer_url());
     let restore = format!("snapshot restore {flags}");
     raft_kv(restore.trim()).arg(file).args(member.restore_flags()).arg(alone).succeeds();
+}
+
+async fn start_waiting(member: &mut Member) {
+    let logged = member.log().len();
+    member.start();
+    member.says("ready to serve", logged).await;
+}
+
+fn at(member: &Member, words: &str) -> std::process::Output {
+    raft_kv(words).arg("--command-timeout=1s").endpoints(&[member.endpoint()]).run()
+}
+
+/// Returns the status code of a page.
+async fn code_of(member: &Member, path: &str) -> String {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    let address = member.endpoint().replace("http://", "");
+    let (mut stream, mut line) = (tokio::net::TcpStream::connect(address).await.unwrap(), [0; 12]);
+    stream
+        .write_all(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes())
+        .await
+        .unwrap();
+    stream.read_exact(&mut line).await.unwrap();
+    String::from_utf8_lossy(&line[9..]).into_owned()
 }
 
 /// Starts a member, and checks that it exits with this text.
@@ -69,7 +92,7 @@ async fn restored_member_does_not_wait_for_itself_behind_a_proxy() {
     set_join(std::slice::from_mut(member), Member::peer_url);
     member.set_flag("join", &format!("http://{}", proxy.local_addr().unwrap()));
     tokio::spawn(distant::serve(proxy, member.peer_port, Duration::ZERO));
-    restore_alone(member, &file);
+    restore_alone_with(member, &file, "--planned-members=1");
     member.start();
     wait_until_member_serves(member).await;
     assert!(stdout(client(&cluster, "get greeting").await).contains("hello"));
@@ -86,7 +109,7 @@ async fn old_member_with_the_same_cluster_id_and_users_does_not_start_beside_a_r
     stdout(client(&cluster, "member wait m2").await);
     cluster.members.iter_mut().for_each(Member::kill);
 
-    restore_alone(&cluster.members[0], &file);
+    restore_alone_with(&cluster.members[0], &file, "--planned-members=1");
     cluster.members[0].start();
     wait_until_member_serves(&mut cluster.members[0]).await;
     for words in ["user add root:secret", "user grant-role root root", "auth enable"] {
@@ -105,9 +128,8 @@ async fn member_that_was_restored_from_other_data_does_not_join() {
         put(&source, "greeting hello").await;
         restore_alone(member, &save(&source, "saved.db").await);
     }
-    cluster.members[0].start();
-    wait_until_member_serves(&mut cluster.members[0]).await;
-    let text = "from other data (revision 1000000002 there, and 1000000003 here)";
+    start_waiting(&mut cluster.members[0]).await;
+    let text = "was not restored from the same data";
     assert_refuses(&mut cluster.members[1], text).await;
 }
 
@@ -123,179 +145,172 @@ async fn member_that_was_restored_under_the_name_of_a_running_one_does_not_join(
     restore_alone(twin, &file);
     running.start();
     wait_until_member_serves(running).await;
-    assert_refuses(twin, "another cluster runs at").await;
+    assert_refuses(twin, "already has a member of this name").await;
 }
 
 #[tokio::test]
-async fn restored_member_keeps_the_writes_of_its_first_run_beside_another_restored_one() {
+async fn restored_member_serves_expires_and_uploads_only_with_a_majority_until_all_have_joined() {
     let source = Cluster::start(Kind::under_test(), 1, &[]).await;
-    let file = save(&source, "saved.db").await;
-    let mut cluster = Cluster::new(Kind::under_test(), 2, &[]);
-    set_join(&mut cluster.members, Member::peer_url);
-    cluster.members.iter().for_each(|member| restore_alone(member, &file));
-    let [written, other] = &mut cluster.members[..] else { unreachable!() };
-    written.start();
-    wait_until_member_serves(written).await;
-    raft_kv("put own value").endpoints(&[written.endpoint()]).succeeds();
-    written.kill();
-    other.start();
-    wait_until_member_serves(other).await;
-    written.start();
-    wait_until_member_serves(written).await;
-    assert!(stdout(raft_kv("get own").endpoints(&[written.endpoint()]).run()).contains("value"));
-}
-
-/// Restores two members alone, of which only the `repeated` one has the directory of an earlier
-/// restore of an earlier state. Starts the first member.
-async fn restore_again(mut cluster: Cluster, repeated: usize) -> Cluster {
-    let source = Cluster::start(Kind::under_test(), 1, &[]).await;
-    let file = save(&source, "saved.db").await;
-    set_join(&mut cluster.members, Member::peer_url);
-    let member = &mut cluster.members[repeated];
-    restore_alone(member, &file);
-    member.start();
-    wait_until_member_serves(member).await;
-    member.terminate();
-    fs::rename(member.data_dir(), member.folder.join("data.old")).unwrap();
-    put(&source, "key value").await;
-    let file = save(&source, "later.db").await;
-    cluster.members.iter().for_each(|member| restore_alone(member, &file));
-    cluster.members[0].start();
-    wait_until_member_serves(&mut cluster.members[0]).await;
-    cluster
-}
-
-#[tokio::test]
-async fn restored_member_does_not_join_at_revisions_that_its_old_directory_has_used() {
-    let folder = tempfile::tempdir().unwrap();
-    let with_archive = Archive::in_directory(folder.path()).cluster(2);
-    for cluster in [Cluster::new(Kind::under_test(), 2, &[]), with_archive] {
-        let mut cluster = restore_again(cluster, 1).await;
-        let text = "used before (revision 1000000002 there, and 2000000002 here)";
-        cluster.members[1].start();
-        cluster.members[1].says(text, 0).await;
-        assert!(!cluster.members[1].ends().await.success());
-    }
-}
-
-#[tokio::test]
-async fn restored_member_joins_at_a_higher_revision_or_one_that_it_has_not_used() {
-    for repeated in [0, 1] {
-        let mut cluster = restore_again(Cluster::new(Kind::under_test(), 2, &[]), repeated).await;
-        // Its revision may as well be higher because of the other member's uploads.
-        let _ = fs::remove_dir_all(cluster.members[1].folder.join("data.old"));
-        cluster.members[1].start();
-        cluster.wait_until_serving().await;
-        assert_eq!(stdout(client(&cluster, "member list").await).lines().count(), 2);
-    }
-}
-
-#[tokio::test]
-async fn restored_member_joins_at_its_own_revision_although_its_old_directory_has_reached_it() {
-    let source = Cluster::start(Kind::under_test(), 1, &[]).await;
-    put(&source, "key value").await;
-    let file = save(&source, "saved.db").await;
-    let mut cluster = Cluster::new(Kind::under_test(), 2, &[]);
-    set_join(&mut cluster.members, Member::peer_url);
-    let restore_and_start = async |member: &mut Member| {
-        restore_alone_with(member, &file, "--bump-revision=0");
-        member.start();
-        wait_until_member_serves(member).await;
-    };
-    let late = &mut cluster.members[1];
-    restore_and_start(late).await;
-    late.terminate();
-    fs::rename(late.data_dir(), late.folder.join("data.old")).unwrap();
-    for member in &mut cluster.members {
-        restore_and_start(member).await;
-    }
-    assert_eq!(stdout(client(&cluster, "member list").await).lines().count(), 2);
-}
-
-#[tokio::test]
-async fn late_restored_member_joins_one_whose_directory_is_beside_its_own() {
-    let source = Cluster::start(Kind::under_test(), 1, &[]).await;
-    let file = save(&source, "saved.db").await;
-    let mut cluster = Cluster::new(Kind::under_test(), 2, &[]);
-    set_join(&mut cluster.members, Member::peer_url);
-    let beside = cluster.members[0].folder.join("beside");
-    cluster.members[1].set_flag("data-dir", beside.to_str().unwrap());
-    for member in &mut cluster.members {
-        restore_alone(member, &file);
-        member.start();
-        wait_until_member_serves(member).await;
-    }
-    assert_eq!(stdout(client(&cluster, "member list").await).lines().count(), 2);
-}
-
-#[tokio::test]
-async fn restored_member_waits_for_one_without_data_instead_of_being_excluded() {
-    let mut cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
-    let file = save(&cluster, "saved.db").await;
-    // This founder responds like a member that has joined, and still waits for its checkpoint.
-    let mut other = Cluster::new(Kind::under_test(), 2, &[]);
-    let (member, empty) = (&mut cluster.members[0], &mut other.members[0]);
-    empty.start();
-    empty.says("cannot reach peer", 0).await;
-    member.kill();
-    set_join(std::slice::from_mut(member), Member::peer_url);
-    member.set_flag("join", &empty.peer_url());
-    restore_alone(member, &file);
-    member.start();
-    member.says("waits for the process at", 0).await;
-    empty.kill();
-    wait_until_member_serves(member).await;
-}
-
-#[tokio::test]
-async fn restored_members_that_meet_later_keep_the_one_with_writes_unless_its_revision_is_lower() {
-    let source = Cluster::start(Kind::under_test(), 1, &[]).await;
-    let lease = stdout(client(&source, "lease grant 2").await);
+    let lease = stdout(client(&source, "lease grant 3").await);
     put(&source, &format!("leased value --lease={}", lease.split(' ').nth(1).unwrap())).await;
     let file = save(&source, "saved.db").await;
-    // The first member writes a key, and the second one a role.
-    let [writes, reads] = [["put own value", "role add own"], ["get own", "role list"]];
-    for (writers, first_bump, is_split) in [
-        (&[][..], 1000, false),
-        (&[0], 1000, false),
-        (&[1], 1000, false),
-        (&[0, 1], 1000, true),
-        (&[0], 1500, false),
-        (&[1], 1500, true),
+    let folder = tempfile::tempdir().unwrap();
+    let mut cluster = Archive::in_directory(folder.path()).cluster(3);
+    set_join(&mut cluster.members, Member::peer_url);
+    let [first, second, third] = &mut cluster.members[..] else { unreachable!() };
+    restore_alone(first, &file);
+    start_waiting(first).await;
+    for words in [
+        "get leased --consistency=s",
+        "put key value",
+        "role add own",
+        "backup now",
+        "quota set a --keys=1",
     ] {
-        let mut cluster = Cluster::new(Kind::under_test(), 2, &[]);
-        set_join(&mut cluster.members, Member::peer_url);
-        // These ports refuse connections until they listen.
-        let links = [(); 2].map(|()| TcpSocket::new_v4().unwrap());
-        for ((member, link), bump) in cluster.members.iter_mut().zip(&links).zip([first_bump, 1000])
-        {
-            link.bind(([127, 0, 0, 1], 0).into()).unwrap();
-            member.set_flag("join", &format!("http://{}", link.local_addr().unwrap()));
-            restore_alone_with(member, &file, &format!("--bump-revision={bump} --mark-compacted"));
-            member.start();
-            wait_until_member_serves(member).await;
-        }
-        let at = |n: usize, words: &str| {
-            stdout(raft_kv(words).endpoints(&[cluster.members[n].endpoint()]).run())
-        };
-        until("the lease ends", async || (0..2).all(|n| at(n, "get leased").is_empty())).await;
-        writers.iter().for_each(|n| drop(at(*n, writes[*n])));
-        for (other, link) in cluster.members.iter().rev().zip(links) {
-            tokio::spawn(distant::serve(link.listen(16).unwrap(), other.peer_port, Duration::ZERO));
-        }
-        let joins = || cluster.members.iter().filter(|it| it.log().contains("joining it")).count();
-        if !is_split {
-            let is_ready_again = |it: &Member| it.log().matches("ready to serve").count() == 2;
-            until("one has joined", async || cluster.members.iter().any(is_ready_again)).await;
-            assert_eq!(at(0, "member list").lines().count(), 2);
-        } else {
-            for member in &cluster.members {
-                member.says("--join leads to another cluster", 0).await;
-            }
-        }
-        assert_eq!(joins(), usize::from(!is_split));
-        for n in writers {
-            assert!(at(*n, reads[*n]).contains("own"));
-        }
+        assert_prints(&at(first, words), false, &["serves no keys"]);
     }
+    assert_prints(
+        &at(first, "status"),
+        false,
+        &["2 of the 3", &second.peer_url(), &third.peer_url()],
+    );
+    assert_eq!([code_of(first, "/readyz").await, code_of(first, "/health").await], ["200", "503"]);
+    // The source shows when the lease would have ended, if it began now.
+    let later = stdout(client(&source, "lease grant 4").await);
+    put(&source, &format!("later value --lease={}", later.split(' ').nth(1).unwrap())).await;
+    until("it ends", async || stdout(client(&source, "get later").await).is_empty()).await;
+    assert_eq!(folder.path().read_dir().unwrap().count(), 0);
+
+    let before = server::clock_revision();
+    start_waiting(second).await;
+    assert_prints(&at(first, "get leased"), true, &["value"]);
+    let status = crate::support::kv::status(&second.endpoint()).await.unwrap();
+    assert!(status.header.unwrap().revision > before);
+    until("it uploads", async || folder.path().read_dir().unwrap().count() > 0).await;
+
+    stdout(raft_kv("member remove m2").endpoints(&[first.endpoint()]).run());
+    second.ends().await;
+    first.terminate();
+    start_waiting(first).await;
+    assert_prints(&at(first, "put key value"), false, &["serves no keys"]);
+
+    fs::remove_dir_all(second.data_dir()).unwrap();
+    for member in [second, third] {
+        start_waiting(member).await;
+        stdout(
+            raft_kv(&format!("member wait {}", member.name)).endpoints(&[first.endpoint()]).run(),
+        );
+    }
+    for name in ["m3", "m2"] {
+        stdout(raft_kv(&format!("member remove {name}")).endpoints(&[first.endpoint()]).run());
+    }
+    first.terminate();
+    start_waiting(first).await;
+    assert_prints(&at(first, "put key value"), true, &["OK"]);
+}
+
+#[tokio::test]
+async fn member_that_joins_a_waiting_cluster_waits_too() {
+    let source = Cluster::start(Kind::under_test(), 1, &[]).await;
+    let mut cluster = Cluster::new(Kind::under_test(), 3, &[]);
+    set_join(&mut cluster.members, Member::peer_url);
+    restore_alone_with(
+        &cluster.members[0],
+        &save(&source, "saved.db").await,
+        "--planned-members=5",
+    );
+    for member in &mut cluster.members[..2] {
+        start_waiting(member).await;
+    }
+    assert_prints(&at(&cluster.members[1], "put key value"), false, &["serves no keys"]);
+    start_waiting(&mut cluster.members[2]).await;
+    put(&cluster, "key value").await;
+    assert_prints(&at(&cluster.members[0], "status"), false, &["3 of the 5", "--planned-members"]);
+    for member in &mut cluster.members {
+        member.terminate();
+        member.set_flag("planned-members", "3");
+        start_waiting(member).await;
+    }
+    until("the plan is complete", async || at(&cluster.members[0], "status").status.success())
+        .await;
+}
+
+#[tokio::test]
+async fn waiting_member_serves_alone_after_one_start_with_the_flag() {
+    let source = Cluster::start(Kind::under_test(), 1, &[]).await;
+    let mut cluster = Cluster::new(Kind::under_test(), 3, &[]);
+    set_join(&mut cluster.members, Member::peer_url);
+    let member = &mut cluster.members[0];
+    // Another name for its own port is no further member.
+    let alias = member.peer_url().replace("127.0.0.1", "localhost");
+    member.set_flag(
+        "join",
+        &format!("{alias},{}", source.members[0].peer_url().replace("127.0.0.1", "127.0.0.2")),
+    );
+    restore_alone(member, &save(&source, "saved.db").await);
+    start_waiting(member).await;
+    assert_prints(&at(member, "status"), false, &["2 of the 2"]);
+    member.set_flag("planned-members", "1");
+    for _ in 0..2 {
+        member.terminate();
+        start_waiting(member).await;
+        assert_prints(&at(member, "put key value"), true, &["OK"]);
+        member.remove_flag("planned-members");
+    }
+}
+
+#[tokio::test]
+async fn members_that_are_each_planned_alone_still_join_one_that_runs() {
+    let source = Cluster::start(Kind::under_test(), 1, &[]).await;
+    let file = save(&source, "saved.db").await;
+    let mut cluster = Cluster::new(Kind::under_test(), 2, &[]);
+    set_join(&mut cluster.members, Member::peer_url);
+    for member in &mut cluster.members {
+        restore_alone_with(member, &file, "--planned-members=1");
+        start_waiting(member).await;
+    }
+    assert_eq!(stdout(client(&cluster, "member list").await).lines().count(), 2);
+}
+
+#[tokio::test]
+async fn late_restored_member_waits_while_the_others_are_down_and_then_joins_them() {
+    let source = Cluster::start(Kind::under_test(), 1, &[]).await;
+    let file = save(&source, "saved.db").await;
+    let mut cluster = Cluster::new(Kind::under_test(), 3, &[]);
+    set_join(&mut cluster.members, Member::peer_url);
+    let [late, second, third] = &mut cluster.members[..] else { unreachable!() };
+    for member in [&mut *second, &mut *third] {
+        restore_alone(member, &file);
+        start_waiting(member).await;
+    }
+    stdout(raft_kv("put own value").endpoints(&[second.endpoint()]).run());
+    [&mut *second, &mut *third].into_iter().for_each(Member::kill);
+    restore_alone(late, &file);
+    start_waiting(late).await;
+    assert_prints(&at(late, "put other value"), false, &["serves no keys"]);
+    [second, third].into_iter().for_each(Member::start);
+    until("it has joined", async || at(late, "get own").stdout.starts_with(b"own")).await;
+}
+
+#[tokio::test]
+async fn of_two_waiting_members_that_meet_later_the_later_name_joins() {
+    let source = Cluster::start(Kind::under_test(), 1, &[]).await;
+    let file = save(&source, "saved.db").await;
+    let mut cluster = Cluster::new(Kind::under_test(), 2, &[]);
+    set_join(&mut cluster.members, Member::peer_url);
+    // These ports refuse connections until they listen.
+    let links = [(); 2].map(|()| TcpSocket::new_v4().unwrap());
+    for (member, link) in cluster.members.iter_mut().zip(&links) {
+        link.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        member.set_flag("join", &format!("http://{}", link.local_addr().unwrap()));
+        restore_alone(member, &file);
+        start_waiting(member).await;
+    }
+    for (other, link) in cluster.members.iter().rev().zip(links) {
+        tokio::spawn(distant::serve(link.listen(16).unwrap(), other.peer_port, Duration::ZERO));
+    }
+    until("they serve", async || at(&cluster.members[0], "put key value").status.success()).await;
+    let has_joined =
+        Vec::from_iter(cluster.members.iter().map(|it| it.log().contains("joining it")));
+    assert_eq!(has_joined, [false, true]);
 }

@@ -5,7 +5,6 @@ use crate::checkpoint::files::manifest;
 use crate::checkpoint::files::names::data_name;
 use crate::checkpoint::files::reading::{check_file, readable_manifests};
 use crate::checkpoint::files::value_files::{check_blocks, stored_versions};
-use crate::state::cluster::ancestry::{Ancestry, Provenance};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -68,23 +67,6 @@ pub(super) fn corrupt_values_of<D: Disk>(
         corrupt.push(CorruptValues { file: manifest::name(raft::Index(index)), versions });
     }
     Ok(corrupt)
-}
-
-/// Returns the revision of the newest checkpoint in a directory. Returns `None` if none can be read,
-/// or if no client of its cluster has seen it: that of a trial, or of a restore that never had a leader.
-pub fn served_revision<D: Disk>(disk: &D) -> Option<i64> {
-    let newest = readable_manifests(disk, wal::owner(disk).ok()?.cluster).ok()?.next()?;
-    let restored = wal::EntryId { term: 1, index: 1 };
-    let is_unused = newest.index == restored.index
-        && wal::Wal::intact_after(restored, disk).is_ok_and(|(last, _)| last == restored);
-    let is_trial = newest.ancestry.is_some_and(|it| it.is_trial);
-    newest.store.map(|it| it.revision).filter(|_| !is_unused && !is_trial)
-}
-
-/// Returns the [origin](Ancestry::origin) of the newest checkpoint in a directory, if one can be read.
-pub fn origin_of_newest<D: Disk>(disk: &D) -> Option<Provenance> {
-    let newest = readable_manifests(disk, wal::owner(disk).ok()?.cluster).ok()?.next()?;
-    Some(Ancestry::from(newest.ancestry).origin(newest.store?.bump_revision))
 }
 
 /// Returns the newest manifest that is not set aside and whose blocks are intact. Without one, a

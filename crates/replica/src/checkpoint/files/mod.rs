@@ -28,9 +28,7 @@ mod write;
 pub use file_check::FileCheck;
 pub use fitting::memory_of_newest;
 pub(crate) use incoming::read_chunk;
-pub use inspect::{
-    CorruptValues, corrupt_values, inspect_checkpoints, origin_of_newest, served_revision,
-};
+pub use inspect::{CorruptValues, corrupt_values, inspect_checkpoints};
 pub use names::is_checkpoint_file;
 
 use crate::checkpoint::digests::{Divergence, Verdict};

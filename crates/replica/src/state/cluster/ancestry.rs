@@ -4,7 +4,6 @@
 //! that does so, or else the first leader's mark, carries the random number that names it. A standby
 //! has the timeline of its source.
 
-use super::following::SKIPPED_REVISIONS;
 use bytes::Bytes;
 use hash64::Hasher;
 use prost::Message as _;
@@ -12,32 +11,6 @@ use wire::checkpoint::{self as pb, Ancestor};
 
 /// The number of ancestors that are kept.
 const ANCESTORS_MAX: usize = 32;
-
-/// The data from which a timeline began, as by a restore.
-#[derive(Clone, Copy, Debug)]
-pub struct Provenance {
-    /// The previous timeline; 0 if there is none, as in a snapshot of etcd.
-    pub timeline: u64,
-    /// The last revision of that timeline in the data.
-    pub revision: i64,
-    /// The revision to which a restore has last raised the store, or 0.
-    pub bump_revision: i64,
-}
-
-impl Provenance {
-    /// Returns whether two restores had the same data. Data without a timeline is known only by its
-    /// raised revision, to which a restore adds [`SKIPPED_REVISIONS`] while it finds used ones.
-    pub fn is_same_data(self, other: Provenance) -> bool {
-        let distance = self.bump_revision.abs_diff(other.bump_revision);
-        (self.timeline, self.revision) == (other.timeline, other.revision)
-            && (self.timeline != 0 || distance.is_multiple_of(SKIPPED_REVISIONS as u64))
-    }
-
-    /// Returns the revision with which the restored cluster began.
-    pub fn first_revision(self) -> i64 {
-        self.revision.max(self.bump_revision)
-    }
-}
 
 /// A timeline and its ancestors. It is empty below feature level 20.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -84,13 +57,6 @@ impl Ancestry {
     /// Returns whether any earlier timeline is known.
     pub fn has_ancestors(&self) -> bool {
         !self.0.ancestors.is_empty()
-    }
-
-    /// Returns the origin of data whose store has this `bump_revision`.
-    pub fn origin(&self, bump_revision: i64) -> Provenance {
-        let previous = self.0.ancestors.last();
-        let (timeline, revision) = previous.map_or((0, 0), |it| (it.id, it.last_revision));
-        Provenance { timeline, revision, bump_revision }
     }
 
     /// Returns whether this is the timeline with this identity, or has its revisions up to this

@@ -13,30 +13,24 @@ mod tests;
 
 use crate::state::auth::Auth;
 use crate::state::feature_level::FeatureLevel;
-use store::Revision;
+use crate::state::revisions::SKIPPED_REVISIONS;
 use wire::checkpoint::{
     KnownStandby, Learned, PartialCopy, RequestSizes, Rival, SourcePosition, Successor,
 };
 
-/// The revisions that a restore skips by default: more than a cluster can have made meanwhile.
-pub const SKIPPED_REVISIONS: i64 = 1_000_000_000;
 /// Maximum number of fences.
 const FENCES_MAX: usize = 256;
 /// Maximum number of standbys that a primary lists.
 pub const STANDBYS_MAX: usize = 32;
 
-/// Returns whether a failover lies between two adjacent states. Before it, the other cluster may have
-/// had writes that this one never stamped.
-pub fn is_failover(before: Revision, after: Revision) -> bool {
-    after.0.saturating_sub(before.0) >= SKIPPED_REVISIONS
-}
-
-/// Returns the revisions that a promotion without the source skips.
+/// Returns the revisions that a promotion without the source skips at least.
 ///
-/// The lost source may have been restored unnoticed, even repeatedly. The lower levels skip no more
-/// than one restore, because release 0.2.0 must apply their entries alike.
+/// The lost source may have been restored unnoticed, even repeatedly. Without a clock, only a long
+/// skip passes those restores. The lowest levels skip no more than one, because release 0.2.0 must
+/// apply their entries alike.
 pub fn takeover_skip(level: FeatureLevel) -> i64 {
-    SKIPPED_REVISIONS * if level >= FeatureLevel::SWITCHOVER { 1000 } else { 1 }
+    let is_long = (FeatureLevel::SWITCHOVER..FeatureLevel::CLOCK_REVISIONS).contains(&level);
+    SKIPPED_REVISIONS * if is_long { 1000 } else { 1 }
 }
 
 /// The relation of the cluster to one that it follows, or that follows it. The fields beside the
@@ -183,6 +177,11 @@ impl Following {
     #[inline]
     pub fn is_primary(&self) -> bool {
         matches!(self.phase, Phase::Primary(_))
+    }
+
+    /// Returns whether another cluster is known to have, or to have had, a copy of the data.
+    pub(crate) fn is_paired(&self) -> bool {
+        !self.standbys.is_empty() || self.source != 0 || self.generation() > 0 || self.is_fenced()
     }
 
     /// Returns whether the cluster serves no client.

@@ -27,8 +27,8 @@ use store::Revision;
 use times::{TimeSample, Times};
 use wire::checkpoint::Manifest;
 use wire::log::{
-    AlarmChange, AuthChange, MemberAttributes, MemberChange, RaiseFeatureLevel, RevokeCertificates,
-    SetRates, TimeRecord,
+    AlarmChange, AuthChange, MemberAttributes, MemberChange, RaiseFeatureLevel, RaiseRevision,
+    RevokeCertificates, SetRates, TimeRecord,
 };
 
 /// The replicated state outside the key-value store: equal on all members at the same index.
@@ -55,6 +55,8 @@ pub struct ClusterState {
     /// The secret by which members recognize each other. It is empty until a leader has set it at
     /// feature level 21, and then never changes.
     pub member_key: Bytes,
+    /// Whether the cluster is restored, and serves no client until an entry has raised its revision.
+    pub is_revision_due: bool,
 }
 
 /// A request that changes the [`ClusterState`].
@@ -68,6 +70,7 @@ pub(crate) enum ClusterCommand {
     SetRates(SetRates),
     RecordTime(TimeRecord),
     Revoke(RevokeCertificates),
+    RaiseRevision(RaiseRevision),
 }
 
 impl ClusterState {
@@ -84,7 +87,17 @@ impl ClusterState {
             ancestry: Ancestry::default(),
             revoked: Arc::default(),
             member_key: Bytes::new(),
+            is_revision_due: false,
         }
+    }
+
+    /// Returns the samples of [`Times::at`].
+    pub fn samples_at(&self, second: u64, now: u64) -> Vec<TimeSample> {
+        let mut times = self.times.clone();
+        if self.feature_level < FeatureLevel::CLOCK_REVISIONS {
+            times.note_earlier_failovers();
+        }
+        times.at(second, now)
     }
 
     /// Applies a committed command.
@@ -118,8 +131,14 @@ impl ClusterState {
                 let copies = serials.iter().map(|it| Bytes::copy_from_slice(it));
                 Arc::make_mut(&mut self.revoked).extend(copies);
             }
+            ClusterCommand::RaiseRevision(_) => self.is_revision_due = false,
             ClusterCommand::RaiseLevel(RaiseFeatureLevel { level, member_key }) => {
-                self.feature_level = self.feature_level.max(FeatureLevel(level));
+                let (before, after) = (self.feature_level, FeatureLevel(level));
+                if before < FeatureLevel::CLOCK_REVISIONS && FeatureLevel::CLOCK_REVISIONS <= after
+                {
+                    self.times.note_earlier_failovers();
+                }
+                self.feature_level = before.max(after);
                 if self.member_key.is_empty() {
                     self.member_key = Bytes::copy_from_slice(&member_key);
                 }
@@ -141,6 +160,7 @@ impl ClusterState {
             ancestry,
             revoked,
             member_key,
+            is_revision_due,
         } = self;
         let (time_seconds, time_revisions, undated_revisions) = times.encode();
         let Members { version, all, leaving, removed } = members;
@@ -160,6 +180,7 @@ impl ClusterState {
             ancestry: ancestry.stored(),
             revoked_serials: revoked.iter().cloned().collect(),
             member_key: member_key.clone(),
+            is_revision_due: *is_revision_due,
             ..Manifest::default()
         }
     }
@@ -181,6 +202,7 @@ impl ClusterState {
             ancestry: manifest.ancestry.clone().into(),
             revoked: Arc::new(manifest.revoked_serials.iter().cloned().collect()),
             member_key: manifest.member_key.clone(),
+            is_revision_due: manifest.is_revision_due,
             members: Members {
                 version: manifest.members_version,
                 all: manifest.members.iter().map(Member::from).collect(),
@@ -245,6 +267,7 @@ mod tests {
             ancestry: Some(wire::checkpoint::Ancestry { id: 6, ..Default::default() }).into(),
             revoked: Arc::new(["serial".into()].into()),
             member_key: "key".into(),
+            is_revision_due: true,
         }
     }
 
@@ -259,7 +282,8 @@ mod tests {
 
     #[test]
     fn digest_covers_the_store_and_every_replicated_part() {
-        let changes: [fn(&mut ClusterState); 16] = [
+        let changes: [fn(&mut ClusterState); 17] = [
+            |state| state.is_revision_due = false,
             |state| state.member_key.clear(),
             |state| state.revoked = Arc::default(),
             |state| state.ancestry = Ancestry::default(),

@@ -1,6 +1,7 @@
 //! The map from time to revision, which the leader extends by an entry for each second with writes.
 
-use super::following::is_failover;
+use crate::state::revisions::SKIPPED_REVISIONS;
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use store::Revision;
@@ -77,9 +78,8 @@ impl Times {
                 self.undated.iter().map(|it| Revision(*it)).rfind(|it| {
                     only.revision < *it && next.is_none_or(|next| *it <= next.revision)
                 });
-            let jump = next.map(|it| it.revision).filter(|it| is_failover(only.revision, *it));
             found.extend(
-                undated.or(jump).map(|revision| TimeSample {
+                undated.map(|revision| TimeSample {
                     second: next.map_or(now, |it| it.second),
                     revision,
                 }),
@@ -123,7 +123,16 @@ impl Times {
         }
     }
 
-    /// Notes that a new leader has taken over at this revision.
+    /// Notes the failovers below feature level 22, which have left no trace but their jumps.
+    pub(crate) fn note_earlier_failovers(&mut self) {
+        let pairs = self.iter().zip(self.iter().skip(1)).map(|(a, b)| (a.revision.0, b.revision.0));
+        let jumps =
+            pairs.filter(|(before, after)| after.saturating_sub(*before) >= SKIPPED_REVISIONS);
+        let all = BTreeSet::from_iter(jumps.map(|it| it.1).chain(self.undated.iter().copied()));
+        self.undated = all.iter().copied().skip(all.len().saturating_sub(UNDATED_MAX)).collect();
+    }
+
+    /// Notes that a new leader has taken over at this revision, or that a failover has led to it.
     pub(crate) fn end_term(&mut self, revision: Revision) {
         if self.iter().next_back().is_some_and(|last| last.revision < revision)
             && self.undated.last() != Some(&revision.0)
@@ -199,6 +208,8 @@ mod tests {
         let (mut times, epoch) = (Times::default(), 1_700_000_000);
         let all = [sample(epoch, 2), sample(epoch + 20, 2 + crate::SKIPPED_REVISIONS)];
         all.into_iter().for_each(|it| times.record(it));
+        assert_eq!(times.at(epoch + 10, epoch + 30), all[..1]);
+        times.note_earlier_failovers();
         assert_eq!(times.at(epoch, epoch + 30), all[..1]);
         assert_eq!(times.at(epoch + 10, epoch + 30), all);
     }

@@ -165,6 +165,7 @@ impl Cluster {
             tick: self.configured_tick,
             checkpoint_bytes: self.checkpoint_bytes.get(&member).copied().unwrap_or(2000),
             space: self.space,
+            planned_members: 0,
             leader_priority: self.priorities.get(&member).copied().unwrap_or(100),
             support: self.supported(member),
             spare_key: if self.has_keys {

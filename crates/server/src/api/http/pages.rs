@@ -299,6 +299,8 @@ async fn health(service: &MemberHandle, query: &Query<'_>) -> Response<Bytes> {
         })
     } else if !query.serializable && service.published.load().status.leader.is_none() {
         Some(NO_LEADER.to_owned())
+    } else if !query.serializable && service.published.load().is_restoring() {
+        Some(format!("RANGE ERROR:{}", proto::texts::RESTORING))
     } else {
         let check =
             if query.serializable { Check::SerializableRead } else { Check::LinearizableRead };

@@ -152,6 +152,9 @@ async fn take_base(
     if service.config.backup.is_none() || !upload.is_leader {
         return Err(Status::failed_precondition("only a leader with --backup-url uploads a base"));
     }
+    if service.published.load().is_restoring() {
+        return Err(Status::failed_precondition(proto::texts::RESTORING));
+    }
     if request.ticket > applied {
         return Err(Status::invalid_argument("the ticket is not of this cluster; begin with 0"));
     }
@@ -173,8 +176,9 @@ async fn revision_at(
         return Err(Status::invalid_argument("the time is in the future of the member's clock"));
     }
     client::read_barrier().await?;
-    let times = &service.published.load().cluster.times;
-    let candidates = times.at(second, service.agreed_time().as_secs());
+    let cluster = &service.published.load().cluster;
+    let times = &cluster.times;
+    let candidates = cluster.samples_at(second, service.agreed_time().as_secs());
     // The second candidate has only a later time, because its leader stopped before recording it.
     let has_undated_writes = matches!(candidates[..], [known, undated] if known.second < second && (second + 1..=service.agreed_time().as_secs()).contains(&undated.second));
     if candidates.len() > 1 && !has_undated_writes {

@@ -70,7 +70,8 @@ async fn join(
             member_id
         }
     };
-    let Members { version, all, leaving, removed } = &service.published.load().known_members;
+    let state = service.published.load();
+    let Members { version, all, leaving, removed } = &state.known_members;
     Ok(JoinResponse {
         cluster_id: service.setup.cluster.id.0,
         member_id,
@@ -79,6 +80,7 @@ async fn join(
         members: all.iter().map(Into::into).collect(),
         leaving: leaving.iter().map(Into::into).collect(),
         removed: removed.iter().map(|id| id.0).collect(),
+        restore: service.setup.restore.map(|it| it.encode(state.planned_members)),
     })
 }
 

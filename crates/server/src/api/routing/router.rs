@@ -105,7 +105,10 @@ pub fn route(
         .and_then(|()| found.ok_or_else(|| status::unimplemented(path)))
         .and_then(|(place, rpc)| {
             let state = service.published.load();
+            let serves_keys =
+                || matches!(scope_at(place), Scope::Data | Scope::Browsing | Scope::Store);
             let method = match service.mode(&state) {
+                _ if state.is_restoring() && serves_keys() => return Err(status::restoring()),
                 Mode::Primary => access::guard(service, caller, rpc.rule, rpc.method()),
                 _ => route_by_mode(service, &state, caller, (rpc, scope_at(place)))?,
             };

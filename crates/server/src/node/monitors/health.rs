@@ -2,6 +2,7 @@
 
 use crate::base::identity::Id;
 use crate::base::limits::{HEALTH_LOG_POLLS, HEALTH_POLL_INTERVAL};
+use crate::base::urls::Url;
 use crate::node::handle::MemberHandle;
 use crate::node::monitors::space::alarm_type;
 use raft::{Index, NodeId};
@@ -93,6 +94,10 @@ pub fn describe_impairment(impairment: Impairment) -> Description {
             ("compaction_differs", "its --auto-compaction-* flags differ from the others'")
         }
         Impairment::JoinDiffers => ("join_differs", "its --join leads to another cluster"),
+        Impairment::RestoreWaits => ("restore_waits", "the restored cluster lacks planned members"),
+        Impairment::HistoryDiffers => {
+            ("history_differs", "members of an earlier cluster dial it and know it with other data")
+        }
     };
     let advice = match impairment {
         Impairment::DiskSlow => "Move other writers off the disk, or use a faster one",
@@ -105,11 +110,40 @@ pub fn describe_impairment(impairment: Impairment) -> Description {
         Impairment::RetentionDiffers | Impairment::CompactionDiffers => {
             "Give all members the same flags"
         }
+        Impairment::RestoreWaits => {
+            "Start the other members with empty data directories. If their machines are gone, restart \
+             the present members once with --planned-members and their number"
+        }
+        Impairment::HistoryDiffers => {
+            "If this member has lost its data, save its new writes, and let it join the others with an \
+             empty data directory. Otherwise stop the members that its log names"
+        }
         Impairment::JoinDiffers => {
             "Keep one cluster, and let the other members join it with empty data directories"
         }
     };
     Description { name, cause, advice }
+}
+
+/// Returns the cause of [`Impairment::RestoreWaits`], with the members that are missing.
+pub fn describe_wait(service: &MemberHandle, state: &ReadState) -> String {
+    let (planned, voters) = (state.planned_members, state.membership.voter_count());
+    let joined = state.known_members.present().filter(|it| state.membership.is_voter(it.id));
+    let joined = Vec::from_iter(joined.flat_map(|it| it.peer_urls.iter().chain(&it.client_urls)));
+    let urls = service.config.neighbours();
+    let missing =
+        Vec::from_iter(urls.iter().map(Url::to_string).filter(|it| !joined.contains(&it)));
+    // One URL may lead to all members, as that of a Service does.
+    let whom = match urls.len() + 1 == planned {
+        true => format!("the members at {}", missing.join(" and ")),
+        false => "the others".to_owned(),
+    };
+    let when = if state.lacks_majority() { "until" } else { "unless" };
+    format!(
+        "it serves no keys {when} {} of the {planned} planned members are voters; it has {voters} and \
+         waits for {whom}",
+        planned / 2 + 1
+    )
 }
 
 impl MemberHandle {

@@ -101,12 +101,6 @@ pub async fn health_at(dialer: &Dialer, url: &Url) -> Result<HealthReport, Strin
     Ok(report.map_err(|status| status.message().to_owned())?.into_inner())
 }
 
-/// Returns the origin of the data that a member reports.
-pub fn origin_of(report: &HealthReport) -> replica::Provenance {
-    let (timeline, revision) = (report.origin_history, report.origin_revision);
-    replica::Provenance { timeline, revision, bump_revision: report.bump_revision }
-}
-
 /// Makes a call at all URLs of a member. The call yields the responding member's id and the response.
 ///
 /// # Errors

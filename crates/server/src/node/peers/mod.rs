@@ -16,6 +16,7 @@ mod handshake;
 mod hello;
 mod incoming;
 pub mod member_key;
+pub mod neighbours;
 mod outgoing;
 pub mod pieces;
 pub mod probes;

@@ -1,7 +1,7 @@
 //! The thread that uploads to the backup archive while this member leads, and otherwise checks it.
 
 use crate::base::limits::{BACKUP_FINISH_TIMEOUT, BACKUP_OPEN_TIMEOUT, BACKUP_POLL};
-use crate::datadir::text_files::{has_opened_archive, note_opened_archive};
+use crate::datadir::text_files::{has_seen_archive, note_seen_archive};
 use crate::node::client::{self, PendingHandle};
 use crate::node::handle::MemberHandle;
 use crate::node::threads::inbox::NodeInbox;
@@ -10,6 +10,7 @@ use archive::{Archive, UploadStatus};
 use futures_util::future::LocalBoxFuture;
 use raft::Index;
 use replica::{BackupSource, Input, NodeEvent, ReadState};
+use std::cell::Cell;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -35,6 +36,8 @@ struct Member {
     config: BackupConfig,
     files: BackupSource<FileDisk>,
     inbox: NodeInbox,
+    /// Whether this process has recorded that the archive's directory has a backup.
+    has_noted_archive: Cell<bool>,
 }
 
 impl BackupThread {
@@ -50,7 +53,7 @@ impl BackupThread {
     ) -> io::Result<Option<BackupThread>> {
         let Some(config) = service.config.backup.clone() else { return Ok(None) };
         let (service, inbox) = (Arc::clone(service), inbox.clone());
-        let member = Member { service, config, files, inbox };
+        let member = Member { service, config, files, inbox, has_noted_archive: Cell::new(false) };
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .max_blocking_threads(BLOCKING_THREADS_MAX)
@@ -77,6 +80,27 @@ impl BackupThread {
     }
 }
 
+impl Member {
+    /// Returns whether the archive is a directory that has had a backup, and must still have one.
+    fn expects_backup(&self) -> bool {
+        let has_seen = |it| has_seen_archive(&self.service.setup.dir.files, it);
+        !self.config.begins_again && self.config.location.directory().is_some_and(has_seen)
+    }
+
+    /// Records that the archive has a backup.
+    fn note_archive(&self) {
+        if let Some(directory) = self.config.location.directory()
+            && !self.has_noted_archive.get()
+        {
+            let files = &self.service.setup.dir.files;
+            // A full data disk must not stop the backup. The next call retries.
+            let is_noted =
+                has_seen_archive(files, directory) || note_seen_archive(files, directory).is_ok();
+            self.has_noted_archive.set(is_noted);
+        }
+    }
+}
+
 impl archive::Member for Member {
     fn files(&self) -> &dyn replica::BackupFiles {
         &self.files
@@ -90,22 +114,33 @@ impl archive::Member for Member {
                 ));
             }
             let location = self.config.location.clone();
-            let data = self.service.setup.dir.files.clone();
+            let may_create = !self.expects_backup();
             let opened = spawn_blocking(move || {
-                if let Some(directory) = location.directory() {
-                    create_directory(directory, &data)?;
+                if let Some(directory) = location.directory().filter(|_| may_create) {
+                    create_directory(directory)?;
                 }
                 Archive::open(&location)
             });
             let hangs =
                 |_| io::Error::other("the archive's directory does not respond; check its mount");
             let archive = timeout(BACKUP_OPEN_TIMEOUT, opened).await.map_err(hangs)???;
+            let is_directory = self.config.location.directory().is_some();
+            if is_directory && !self.has_noted_archive.get() && archive.has_base().await? {
+                self.note_archive();
+            }
             Ok(archive.with_keys(self.service.setup.keys.backup.clone()))
         })
     }
 
-    fn check_new_history(&self) -> io::Result<()> {
-        if self.config.encryption == Encryption::Undecided && has_had_no_archive(&self.state()) {
+    fn check_new_history(&self, is_empty: bool) -> io::Result<()> {
+        if is_empty && self.expects_backup() {
+            return Err(io::Error::other(
+                "the archive's directory has had a backup, and has none now; check its mount. If the \
+                 backup is lost, restart the members once with --backup-begin-again",
+            ));
+        }
+        let is_first = is_empty || has_had_no_archive(&self.state());
+        if is_first && self.config.encryption == Encryption::Undecided {
             return Err(io::Error::other(UNDECIDED));
         }
         Ok(())
@@ -141,6 +176,9 @@ impl archive::Member for Member {
     }
 
     fn report(&self, status: &UploadStatus) {
+        if status.is_restorable {
+            self.note_archive();
+        }
         self.service.backup.report(status.clone());
     }
 }
@@ -151,18 +189,10 @@ pub fn has_had_no_archive(state: &ReadState) -> bool {
     state.cluster.archived == Index(0) && state.cluster.members.refoundings() == 0
 }
 
-/// Creates an archive's directory, unless the member with this `data` has had it before, because that
-/// would hide a lost mount. Creates no parent, which may be a missing mount too. Opening reports that.
-fn create_directory(directory: &Path, data: &Path) -> io::Result<()> {
-    if has_opened_archive(data, directory) {
-        return Ok(());
-    }
+/// Creates an archive's directory. Creates no parent, which may be a missing mount. Opening reports that.
+fn create_directory(directory: &Path) -> io::Result<()> {
     match whole_files::create_directory(directory, 0o700) {
-        Ok(()) => {
-            // A full data disk must not stop the backup. The next opening retries.
-            let _ = note_opened_archive(data, directory);
-            Ok(())
-        }
+        Ok(()) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(io::Error::new(
             error.kind(),

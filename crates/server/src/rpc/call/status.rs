@@ -60,6 +60,7 @@ pub fn failed(reply: &Reply, kind: Access) -> Status {
         Reply::CatchingUp => catching_up(),
         Reply::Busy => busy(),
         Reply::NotPrimary => not_primary(),
+        Reply::Restoring => restoring(),
         Reply::Denied(refusal) => denied(*refusal),
         Reply::Alarmed(AlarmKind::NoSpace) => Status::resource_exhausted(texts::NO_SPACE),
         Reply::Alarmed(AlarmKind::Corrupt) => Status::data_loss(texts::CORRUPT),
@@ -148,6 +149,11 @@ pub fn catching_up() -> Status {
 /// The error of a member that has a root password while authentication is off.
 pub fn unprotected() -> Status {
     Status::unavailable(texts::UNPROTECTED)
+}
+
+/// A restored cluster serves no keys yet.
+pub fn restoring() -> Status {
+    Status::unavailable(texts::RESTORING)
 }
 
 /// The error for a write at a cluster that does not decide about its data. Nothing was applied.

@@ -140,7 +140,7 @@ fn snapshot_without_authentication_gets_the_first_users() {
     let data = site.path("m1/var/lib/raft-kv");
     fs::rename(data.join("member"), data.join("member.old-1")).unwrap();
     site.install("m1", "--bump-revision=5", false, "required");
-    site.install("m1", "--snapshot etcd.db", true, "now 2000000002");
+    site.install("m1", "--snapshot etcd.db", true, "The revision is now");
     fs::rename(data.join("member"), data.join("member.old-2")).unwrap();
     site.install("m1", "--snapshot etcd.db --bump-revision=5000000000", true, "now 5000000002");
     let _m1 = site.start("m1");

@@ -61,10 +61,6 @@ impl Site {
     }
 }
 
-fn signal(process: &Process, signal: rustix::process::Signal) {
-    rustix::process::kill_process(rustix::process::Pid::from_child(&process.0), signal).unwrap();
-}
-
 #[test]
 fn members_that_are_restored_and_started_together_form_one_cluster() {
     let (site, old) = Site::with_snapshot();
@@ -75,24 +71,19 @@ fn members_that_are_restored_and_started_together_form_one_cluster() {
 }
 
 #[tokio::test]
-async fn restored_member_waits_for_a_silent_one_but_not_for_one_that_wants_to_join() {
+async fn restored_member_waits_for_a_majority_unless_the_other_machines_are_gone() {
     let (site, old) = Site::with_snapshot();
     drop(old);
     site.restore("m1");
-    site.restore("m2");
-    site.move_data_away("m3");
-    let joining = site.start_logged("m3");
-    site.until_logged("m3", "cannot join the cluster yet").await;
-    let first = site.start("m2");
-    site.assert_one_cluster(&["m2", "m3"]);
+    let waiting = site.start_logged("m1");
+    site.until_logged("m1", "2 of the 3 planned members").await;
+    site.prints(ADMIN, "status", false, "waits for the members at");
+    drop(waiting);
 
-    signal(&first, rustix::process::Signal::STOP);
-    signal(&joining, rustix::process::Signal::STOP);
-    let _second = site.start_logged("m1");
-    site.until_logged("m1", "waits for the process at").await;
-    signal(&first, rustix::process::Signal::CONT);
-    signal(&joining, rustix::process::Signal::CONT);
-    site.assert_one_cluster(&NAMES);
+    fs::remove_dir_all(site.path("m1/var/lib/raft-kv/member")).unwrap();
+    site.install("m1", "--force --snapshot saved.db --planned-members=1", true, "restored data");
+    let _alone = site.start("m1");
+    site.assert_one_cluster(&["m1"]);
 }
 
 #[test]
@@ -100,18 +91,10 @@ fn restored_member_does_not_start_beside_old_ones() {
     let (site, old) = Site::with_snapshot();
     drop(old);
     site.restore("m1");
-    let returned = [site.start("m2"), site.start("m3")];
+    let _returned = [site.start("m2"), site.start("m3")];
     site.wait_for("m2");
     site.wait_for("m3");
-    site.assert_refuses("m1", "another cluster runs at");
-    drop(returned);
-    site.assert_refuses("m1", "excluded at an earlier start");
-
-    let files = site.path("m1/var/lib/raft-kv/member").read_dir().unwrap().map(Result::unwrap);
-    let mut markers = files.filter(|it| it.file_name().to_string_lossy().starts_with("EXCLUDED."));
-    fs::remove_file(markers.next().unwrap().path()).unwrap();
-    let _restored = site.start("m1");
-    site.wait_for("m1");
+    assert_prints(&site.server("m1", "error").run(), false, &["another cluster runs at"]);
 }
 
 #[test]
@@ -120,7 +103,7 @@ fn old_members_do_not_start_beside_a_restored_one() {
     drop(old);
     site.restore("m1");
     let _restored = site.start("m1");
-    site.wait_for("m1");
+    site.until_prints(ADMIN, "status", false, "planned members");
     site.assert_refuses("m2", "was restored as another cluster");
     site.move_data_away("m2");
     let _joined = site.start("m2");
@@ -131,7 +114,8 @@ fn old_members_do_not_start_beside_a_restored_one() {
 async fn old_members_that_have_run_since_a_restore_report_it_and_still_restart() {
     let (site, old) = Site::with_snapshot();
     drop(old);
-    site.restore("m1");
+    site.move_data_away("m1");
+    site.install("m1", "--force --snapshot saved.db --planned-members=1", true, "restored data");
     let restored = site.start("m1");
     site.wait_for("m1");
     drop(restored);

@@ -36,19 +36,19 @@ impl Following {
         assert!(!is_new_tenure || self.session != before.session, "a new role voids late steps");
         if before.is_fenced && self.is_primary() {
             let is_lifted = matches!(step, Step::Unfence(_)) && !before.has_successor;
-            assert!(is_lifted || matches!(step, Step::TakeBack(_)), "no other step unfences");
+            assert!(is_lifted || Following::is_failover(step), "no other step unfences");
         }
         let Some(tenure) = self.tenure() else { return };
         if !is_new_tenure {
             let is_same = ancestry.id() == before.timeline;
-            assert!(is_same || matches!(step, Step::TakeBack(_)), "a tenure has one timeline");
+            assert!(is_same || Following::is_failover(step), "a tenure has one timeline");
             return;
         }
         assert!(ancestry.id() == 0, "a new tenure begins a timeline");
         match tenure {
             Tenure::Founded => unreachable!("no step founds a cluster"),
             Tenure::Promoted { .. } => assert!(
-                matches!(step, Step::Promote(_) | Step::TakeOver(_) | Step::TakeBack(_)),
+                matches!(step, Step::Promote(_)) || Following::is_failover(step),
                 "only a promotion makes a claim"
             ),
             Tenure::Detached { .. } => {

@@ -11,7 +11,7 @@ use store::Store;
 use wire::checkpoint::{self as pb, KnownStandby};
 use wire::log::follow_change::Step;
 use wire::log::follow_report::Finding;
-use wire::log::{FollowReport, SetRivals};
+use wire::log::{Failover, FollowReport, SetRivals};
 
 /// The other parts of the replicated state that a step may change.
 pub struct Parts<'a> {
@@ -54,8 +54,24 @@ impl Following {
             | Step::NoteStandby(_)
             | Step::ForgetStandby(_) => RequestKind::Independence,
             Step::Learn(_) => RequestKind::Learn,
+            Step::Failover(_) => RequestKind::Failover,
             _ => RequestKind::Follow,
         }
+    }
+
+    /// Returns the step of a promotion without the source at this feature level: for a standby, or
+    /// for a fenced cluster in this `session`.
+    pub fn failover(level: FeatureLevel, clock_revision: i64, session: Option<u64>) -> Step {
+        if level >= RequestKind::Failover.level() {
+            Step::Failover(Failover { clock_revision, session })
+        } else {
+            session.map_or(Step::TakeOver(true), Step::TakeBack)
+        }
+    }
+
+    /// Returns whether a step is one of [`Following::failover`].
+    pub fn is_failover(step: &Step) -> bool {
+        matches!(step, Step::Failover(_) | Step::TakeOver(_) | Step::TakeBack(_))
     }
 
     /// Returns whether a step adds keys or values, and so needs space.
@@ -155,7 +171,10 @@ impl Following {
             }
             Step::Abort(it) if Some(it) == attempt => standby.stage = Stage::Following,
             Step::Promote(ref it) if Some(it.attempt) == attempt => return self.promote(it, parts),
-            Step::TakeOver(_) => return self.take_over(parts),
+            Step::TakeOver(_) => return self.take_over(0, parts),
+            Step::Failover(Failover { clock_revision, session: None }) => {
+                return self.take_over(clock_revision, parts);
+            }
             Step::Detach(_) if standby.stage == Stage::Following && standby.partial.is_none() => {
                 return self.leave(parts.store.revision().0, parts);
             }
@@ -175,7 +194,10 @@ impl Following {
             Step::Fence(id) => self.fence(id),
             Step::Unfence(id) => self.unfence(id),
             Step::StepDown(ref step) if step.session == self.session => self.step_down(step),
-            Step::TakeBack(session) if session == self.session => self.take_back(parts),
+            Step::TakeBack(session) if session == self.session => self.take_back(0, parts),
+            Step::Failover(it) if it.session == Some(self.session) => {
+                self.take_back(it.clock_revision, parts)
+            }
             Step::Withdraw(session) if session == self.session => self.withdraw(parts),
             Step::Rejoin(session) if session == self.session && self.is_primary() => {
                 parts.ancestry.rejoin();

@@ -8,6 +8,7 @@ use super::{
     FENCES_MAX, Fenced, Following, Phase, SKIPPED_REVISIONS, Stage, Standby, Tenure, takeover_skip,
 };
 use crate::state::feature_level::FeatureLevel;
+use crate::state::revisions::{Raise, first_revision};
 use raft::Index;
 use store::{Address, Store};
 use wire::checkpoint::{self as pb, Learned, PartialCopy, Successor};
@@ -24,6 +25,13 @@ pub(super) fn implied_generation(promoted_at: i64, was_source_lost: bool) -> i64
         _ if was_source_lost => promoted_at.saturating_add(SKIPPED_REVISIONS),
         _ => promoted_at.saturating_add(1),
     }
+}
+
+/// Returns the first revision after a failover. `known` is the highest revision or generation that the
+/// cluster knows, and `clock` is 0 for an entry without one.
+fn revision_after_failover(known: i64, clock: i64, level: FeatureLevel) -> i64 {
+    let least = known.saturating_add(takeover_skip(level));
+    first_revision(known, 0, Raise::ToClock(clock)).revision.max(least)
 }
 
 impl Following {
@@ -160,7 +168,7 @@ impl Following {
         true
     }
 
-    pub(super) fn take_over(&mut self, parts: &mut Parts<'_>) -> bool {
+    pub(super) fn take_over(&mut self, clock: i64, parts: &mut Parts<'_>) -> bool {
         let (store, known) = (&mut *parts.store, self.highest_known_generation());
         let revision = self.whole_revision(store.revision().0);
         let Phase::Standby(standby) = &mut self.phase else { return false };
@@ -175,9 +183,8 @@ impl Following {
             return true;
         }
         // The copy may be from before the source's own promotion.
-        store.compact_up_to(
-            store.revision().0.max(known).saturating_add(takeover_skip(parts.level)),
-        );
+        let last = store.revision().0.max(known);
+        store.compact_up_to(revision_after_failover(last, clock, parts.level));
         if parts.level >= FeatureLevel::SWITCHOVER {
             self.generation = store.revision().0;
         }
@@ -187,7 +194,7 @@ impl Following {
         true
     }
 
-    pub(super) fn take_back(&mut self, parts: &mut Parts<'_>) -> bool {
+    pub(super) fn take_back(&mut self, clock: i64, parts: &mut Parts<'_>) -> bool {
         let Phase::Fenced(Fenced { tenure, ref fences, successor }) = self.phase else {
             return false;
         };
@@ -206,7 +213,8 @@ impl Following {
             Tenure::Founded | Tenure::Promoted { .. } => common,
         };
         let last = own.max(self.highest_known_generation());
-        parts.store.compact_up_to(last.saturating_add(takeover_skip(FeatureLevel::SWITCHOVER)));
+        let level = parts.level.max(FeatureLevel::SWITCHOVER);
+        parts.store.compact_up_to(revision_after_failover(last, clock, level));
         (self.source, self.generation) = (self.counterpart(), parts.store.revision().0);
         self.jumps += 1;
         parts.ancestry.fork(own, false);

@@ -117,6 +117,35 @@ fn takeover_exceeds_a_generation_from_before_the_source_was_restored() {
 }
 
 #[test]
+fn failover_takes_a_usable_clock_and_passes_every_known_generation_by_a_billion() {
+    const STEP: i64 = SKIPPED_REVISIONS;
+    for (clock, expected) in
+        [(9 * STEP, 9 * STEP), (5 * STEP + 1, 6 * STEP), (0, 6 * STEP), (100_000 * STEP, 6 * STEP)]
+    {
+        let mut cluster =
+            Cluster::new(Following { generation: 5 * STEP, ..Cluster::standby().following });
+        let step = |session| Following::failover(FeatureLevel::LATEST, clock, session);
+        assert!(
+            !cluster.apply(step(Some(cluster.following.session))),
+            "it is for a fenced cluster"
+        );
+        assert!(cluster.apply(step(None)));
+        assert_eq!([cluster.following.generation(), cluster.store.revision().0], [expected; 2]);
+        assert!(cluster.apply(Step::Fence(0)) && !cluster.apply(step(None)));
+        assert!(cluster.apply(step(Some(cluster.following.session))));
+        assert_eq!(cluster.store.revision().0, expected + STEP);
+    }
+}
+
+#[test]
+fn failover_below_the_level_of_clocks_keeps_its_steps() {
+    let steps = [None, Some(7)].map(|it| Following::failover(FeatureLevel(21), 9, it));
+    assert_eq!(steps, [Step::TakeOver(true), Step::TakeBack(7)]);
+    let skips = [16, 17, 21].map(|it| takeover_skip(FeatureLevel(it)) / SKIPPED_REVISIONS);
+    assert_eq!(skips, [1, 1000, 1000]);
+}
+
+#[test]
 fn late_list_of_rivals_restores_no_dropped_url() {
     let urls = vec!["a".to_owned(), "b".to_owned()];
     let rivals = vec![Rival { urls: urls.clone(), ..Default::default() }];

@@ -6,7 +6,9 @@ use crate::api::routing::rpc_table::{Rpc, Rule};
 use crate::base::limits::{VERIFY_POLL_INTERVAL, VERIFY_TIMEOUT};
 use crate::node::client;
 use crate::node::handle::MemberHandle;
-use crate::node::monitors::health::{describe, describe_impairment, summary, tolerated_failures};
+use crate::node::monitors::health::{
+    describe, describe_impairment, describe_wait, summary, tolerated_failures,
+};
 use crate::node::monitors::space::alarm_type;
 use crate::node::standby;
 use proto::etcdserverpb::AlarmType;
@@ -123,10 +125,8 @@ pub fn report(service: &MemberHandle, state: &ReadState, since: Index) -> Health
     (report.identity, report.history_number) =
         (state.cluster.ancestry.founding(), state.logs.timeline);
     report.term = state.status.term.0;
-    let origin = state.cluster.ancestry.origin(state.stored().bump_revision());
-    (report.origin_history, report.origin_revision) = (origin.timeline, origin.revision);
-    report.bump_revision = origin.bump_revision;
-    report.is_as_restored = !state.may_have_writes;
+    report.restore = service.setup.restore.map(|it| it.encode(state.planned_members));
+    report.lacks_majority = state.lacks_majority();
     report.summary = summary(state, &health);
     for (id, verdict) in health.members {
         let mut member = MemberHealth {
@@ -152,11 +152,16 @@ pub fn faults(service: &MemberHandle, state: &ReadState, since: Index) -> Vec<Fa
     let mut faults = Vec::new();
     for (id, member) in state.cluster_health(since).members {
         let impairments = Impairment::ALL.into_iter().filter(|it| member.impairments.contains(*it));
-        let ailment = member.ailment.map(describe);
-        for words in ailment.into_iter().chain(impairments.map(describe_impairment)) {
+        let ailment = member.ailment.map(|it| (describe(it), false));
+        let impairments =
+            impairments.map(|it| (describe_impairment(it), it == Impairment::RestoreWaits));
+        for (words, is_wait) in ailment.into_iter().chain(impairments) {
             let mut fault = Fault::default();
             (fault.member_id, fault.name) = (id.0, words.name.to_owned());
             (fault.cause, fault.remedy) = (words.cause.to_owned(), words.advice.to_owned());
+            if is_wait && state.planned_members > 0 {
+                fault.cause = describe_wait(service, state);
+            }
             faults.push(fault);
         }
     }

@@ -84,6 +84,10 @@ impl follow::Member for FollowHost<'_> {
         State { cluster: Arc::clone(&state.cluster), store: state.stored().clone() }
     }
 
+    fn clock_revision(&self) -> i64 {
+        replica::clock_revision(self.service.agreed_time())
+    }
+
     async fn until(&self, holds: impl Fn(&State) -> bool) -> State {
         loop {
             let published = self.service.standby.changed.notified();
