@@ -200,7 +200,7 @@ fn member_that_was_excluded_while_empty_starts_once_its_files_are_back() {
 }
 
 #[test]
-fn sole_founder_that_is_wiped_after_its_replacement_exits() {
+fn sole_founder_that_is_wiped_after_its_replacement_and_has_writes_fails_status() {
     block_on(async {
         let mut cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
         for number in 1..3 {
@@ -218,7 +218,13 @@ fn sole_founder_that_is_wiped_after_its_replacement_exits() {
         start_serving(&mut cluster, &[0]).await;
         put(&cluster, 0, "apart").await;
         cluster.members[1..].iter_mut().for_each(Member::start);
-        is_excluded(&mut cluster.members[0], "another history").await;
+        let words = format!("--endpoints={} status", cluster.members[0].endpoint());
+        let is_reported = async || {
+            let status = crate::support::command::run(&[], &words).await;
+            !status.status.success()
+                && String::from_utf8_lossy(&status.stdout).contains("earlier cluster")
+        };
+        crate::support::store::until("status fails", is_reported).await;
     });
 }
 

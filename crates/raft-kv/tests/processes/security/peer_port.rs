@@ -202,6 +202,30 @@ async fn plain_peers_with_a_password_refuse_a_stranger_also_without_a_quorum_and
 
 #[tokio::test]
 async fn wiped_sole_founder_with_another_key_exits_when_its_former_cluster_returns() {
+    let mut cluster = with_wiped_founder().await;
+    cluster.members[1].start();
+    assert!(!cluster.members[0].ends().await.success());
+}
+
+#[tokio::test]
+async fn caller_without_the_key_stops_no_sole_member_with_data_but_fails_its_status() {
+    use crate::support::command::{Run as _, raft_kv};
+    let mut cluster = with_wiped_founder().await;
+    let endpoint = [cluster.members[0].endpoint()];
+    let as_root = |words| raft_kv(words).arg("--user=root:secret").endpoints(&endpoint).run();
+    assert!(as_root("put key value").status.success());
+    cluster.members[1].start();
+    let is_reported = async || {
+        let status = as_root("status");
+        !status.status.success()
+            && String::from_utf8_lossy(&status.stdout).contains("earlier cluster")
+    };
+    crate::support::store::until("status fails", is_reported).await;
+    assert!(as_root("put key later").status.success());
+}
+
+/// Returns a cluster of two whose founder has founded another, while the second member is down.
+async fn with_wiped_founder() -> Cluster {
     let mut cluster = Cluster::new(Kind::RaftKv, 1, &PASSWORD);
     cluster.members[0].start();
     cluster.members[0].says("ready to serve", 0).await;
@@ -218,8 +242,7 @@ async fn wiped_sole_founder_with_another_key_exits_when_its_former_cluster_retur
     fs::remove_dir_all(founder.data_dir()).unwrap();
     founder.start();
     founder.says("ready to serve", logged).await;
-    cluster.members[1].start();
-    assert!(!cluster.members[0].ends().await.success());
+    cluster
 }
 
 #[tokio::test]

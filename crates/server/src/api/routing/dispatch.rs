@@ -149,7 +149,9 @@ pub fn peer_port_calls(service: &Arc<MemberHandle>) -> OtherCalls {
             api::routing::peer_port::admits(&judge, client, request)
         }),
         http2: Box::new(move |client, request, mut respond| match request.uri().path() {
-            FETCH_PIECES if !api::routing::peer_port::admits(&server.service, client, &request) => {
+            FETCH_PIECES
+                if api::routing::peer_port::admits(&server.service, client, &request).is_none() =>
+            {
                 grpc::refuse(&mut respond, &Status::permission_denied(UNPROVED));
             }
             FETCH_PIECES => {

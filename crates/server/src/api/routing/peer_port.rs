@@ -9,7 +9,7 @@ use super::router::find;
 use crate::api::routing::root_password;
 use crate::base::urls::Url;
 use crate::node::handle::MemberHandle;
-use crate::node::peers::member_key;
+use crate::node::peers::member_key::{self, Standing};
 use crate::node::peers::pieces::FETCH_PIECES;
 use crate::rpc::call::{Caller, Client, Method};
 use http::{HeaderMap, Request};
@@ -55,16 +55,24 @@ pub fn route(
     Ok(rpc.method())
 }
 
-/// Returns whether the sender of a request may open a member's stream, or read the data directory.
-pub fn admits<B>(service: &MemberHandle, client: &Arc<Client>, request: &Request<B>) -> bool {
+/// Returns the standing of a request's sender, if it may open a member's stream, or read the data
+/// directory.
+pub fn admits<B>(
+    service: &MemberHandle,
+    client: &Arc<Client>,
+    request: &Request<B>,
+) -> Option<Standing> {
     let (state, key) = (service.published.load(), service.member_key());
     // A restored member has data, but no key before its first election. That needs only streams.
     let is_early = key.is_empty() && state.status.applied <= Index(1);
-    let administers =
-        |it| can_judge(service, &it) && authorize(&state, &it, Action::Administer).is_ok();
-    member_key::admits(&key, request.headers())
+    if member_key::admits(&key, request.headers())
         && !(is_early && request.uri().path() == FETCH_PIECES)
-        || identify(service, &Caller::new(client, HeaderMap::new())).is_some_and(administers)
+    {
+        return Some(Standing::Member);
+    }
+    let actor = identify(service, &Caller::new(client, HeaderMap::new()))?;
+    (can_judge(service, &actor) && authorize(&state, &actor, Action::Administer).is_ok())
+        .then_some(if actor == Actor::Member { Standing::Member } else { Standing::Administrator })
 }
 
 /// Returns whether this member knows the rights of an actor. While it starts, it may not have applied

@@ -221,7 +221,9 @@ fn peer_gets_pieces_unless_the_member_has_neither_a_key_nor_applied_entries() {
                 Arc::make_mut(&mut state.cluster).member_key = key.into();
                 state.status.applied = raft::Index(applied);
             };
-            member.in_state(change, || peer_port::admits(&member.0, &Arc::default(), &request))
+            member.in_state(change, || {
+                peer_port::admits(&member.0, &Arc::default(), &request).is_some()
+            })
         };
         assert_eq!([admits("", 1), admits("", 2), admits("key", 1)], [false, true, true]);
     });

@@ -8,15 +8,17 @@ use crate::net::dialer::within;
 use crate::node::handle::MemberHandle;
 use crate::node::peers::frames::Frames;
 use crate::node::peers::hello::{self, Response};
-use crate::node::peers::member_key::UNPROVED;
+use crate::node::peers::member_key::{Standing, UNPROVED};
 use crate::node::peers::releases::Releases;
 use bytes::Bytes;
 use h2::SendStream;
 use raft::{Incarnation, NodeId};
 use replica::{
-    FeatureLevel, Founding, LogSummary, Mismatch, NoPeer, ReadState, Received, Support, negotiate,
+    FeatureLevel, Founding, LogSummary, Mismatch, NoPeer, ROOT, ReadState, Received, Support,
+    negotiate,
 };
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
 use tonic::Status;
 use wire::peer::Hello;
 
@@ -74,12 +76,12 @@ impl Handshake {
         hello::addressed(self.cluster(), to, hello)
     }
 
-    /// Reads the handshake of a peer that dialled. One that is not `admitted` is refused, and still
+    /// Reads the handshake of a peer that dialled. One without a `standing` is refused, and still
     /// gets this member's handshake, by which a wiped or stale member finds out that it is one.
     pub(super) async fn receive(
         &self,
         frames: &mut Frames,
-        is_admitted: bool,
+        standing: Option<Standing>,
     ) -> Result<PeerIdentity, Status> {
         let first = within(PEER_HANDSHAKE_TIMEOUT, frames.next_complete()).await;
         let Ok(Some(Received::Hello(hello))) = first else {
@@ -91,7 +93,7 @@ impl Handshake {
         if hello.is_probe {
             return Err(hello::refusal("a probe opens no stream".to_owned(), &self.hello(from)));
         }
-        if let Err(why) = self.validate(&hello, is_admitted) {
+        if let Err(why) = self.validate(&hello, standing) {
             warn_rate_limited(format!("refused a stream from {}: {why}", self.label(from)));
             return Err(hello::refusal(why, &self.hello(from)));
         }
@@ -112,7 +114,7 @@ impl Handshake {
                 self.label(NodeId(hello.from))
             )),
             Response::Accepted(hello, frames, out) => {
-                self.validate(&hello, true)?;
+                self.validate(&hello, Some(Standing::Member))?;
                 Ok((PeerIdentity::accept(&hello, &self.service.releases), frames, out))
             }
             Response::Refused(why, None) => Err(format!("refused: {why}")),
@@ -154,8 +156,32 @@ impl Handshake {
         }
     }
 
+    /// Compares the logs. That can halt this member, so it needs a member, unless there is nothing to
+    /// lose: two timelines have different keys, and wiped founders do not dial the members that had
+    /// joined them. The claim of any other caller is only reported.
+    fn check_caller(
+        &self,
+        published: &ReadState,
+        hello: &Hello,
+        standing: Option<Standing>,
+    ) -> Result<(), String> {
+        if standing == Some(Standing::Member) || is_empty(published) {
+            self.check_log(published, hello)?;
+        } else {
+            match LogSummary::of(published, NodeId(hello.from)).check(&LogSummary::decode(hello)) {
+                Err(Mismatch::Stop(_)) => {
+                    self.service.contested_at.store(Some(Arc::new(Instant::now())));
+                    return Err(UNPROVED.to_owned());
+                }
+                Err(Mismatch::Refuse(why)) if standing.is_some() => return Err(why.to_string()),
+                Err(Mismatch::Refuse(_)) | Ok(()) => {}
+            }
+        }
+        standing.map(drop).ok_or_else(|| UNPROVED.to_owned())
+    }
+
     /// Checks that a handshake comes from a peer, and is meant for this member.
-    fn validate(&self, hello: &Hello, is_admitted: bool) -> Result<(), String> {
+    fn validate(&self, hello: &Hello, standing: Option<Standing>) -> Result<(), String> {
         let Hello { cluster_id, from, to, .. } = *hello;
         let cluster = self.cluster().id;
         if cluster_id != cluster.0 {
@@ -189,16 +215,7 @@ impl Handshake {
         }
         negotiate(hello)?;
         // Also for a stranger: it may have joined after the copy that this member runs on was made.
-        // The comparison can halt this member, so it needs the key. But two timelines have
-        // different keys, and wiped founders do not dial the members that had joined them.
-        let is_empty = published.view.revision().0 <= 1
-            && published.status.applied == published.status.last.index;
-        if is_admitted || published.is_alone || is_empty {
-            self.check_log(&published, hello)?;
-        }
-        if !is_admitted {
-            return Err(UNPROVED.to_owned());
-        }
+        self.check_caller(&published, hello, standing)?;
         if is_member == Err(NoPeer::Unknown) {
             return Err(format!("{from:x} is not a member of cluster {cluster}"));
         }
@@ -221,6 +238,13 @@ impl Handshake {
             Vec::from_iter(missing.into_iter().map(|id| self.label(id))).join(", ")
         ))
     }
+}
+
+/// Returns whether no client has stored anything. `--root-password` creates the user root.
+fn is_empty(state: &ReadState) -> bool {
+    (state.view.revision().0, state.view.lease_count()) == (1, 0)
+        && state.cluster.auth.user_names().all(|it| it == ROOT)
+        && state.status.applied == state.status.last.index
 }
 
 /// Returns the refusal of a member that is gone. The text is part of the protocol: that member ends when it reads it.

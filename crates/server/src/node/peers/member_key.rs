@@ -18,6 +18,15 @@ const HEADER: &str = "raft-kv-member-bin";
 pub const UNPROVED: &str = "the caller lacks the members' key, and has no certificate that \
     identifies a member. A new member gets the key once the leader reaches its peer URL";
 
+/// The standing of a caller that may open a member's stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// The caller has the members' key, or a member's certificate.
+    Member,
+    /// The caller has an administrator's rights, as every client has without authentication.
+    Administrator,
+}
+
 /// Adds the proof of a key to a request. An empty key proves nothing.
 pub fn prove(request: Builder, key: &[u8]) -> Builder {
     request.header(HEADER, STANDARD_NO_PAD.encode(member_proof::of(key)))

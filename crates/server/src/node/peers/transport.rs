@@ -16,6 +16,7 @@ use crate::node::peers::frames::Frames;
 use crate::node::peers::handshake::{Handshake, PeerIdentity};
 use crate::node::peers::hello::CONNECT;
 use crate::node::peers::incoming::{InboundMessages, NodeGone};
+use crate::node::peers::member_key::Standing;
 use crate::node::peers::outgoing::{Origin, Outgoing, StreamSender};
 use crate::node::peers::pieces::FETCH_PIECES;
 use crate::node::setup::Setup;
@@ -57,7 +58,7 @@ pub struct OtherCalls {
     pub http1: Box<dyn Fn(PeerSocket) -> BoxFuture<'static, ()> + Send + Sync>,
 }
 
-type Admits = dyn Fn(&Arc<Client>, &Request<RecvStream>) -> bool + Send + Sync;
+type Admits = dyn Fn(&Arc<Client>, &Request<RecvStream>) -> Option<Standing> + Send + Sync;
 type ServeRequest = dyn Fn(&Arc<Client>, Request<RecvStream>, SendResponse<Bytes>) + Send + Sync;
 
 /// The transport of one member. It lives on the node's thread.
@@ -171,9 +172,9 @@ impl Inner {
                 None => return Err(CLOSED.to_owned()),
             };
             if request.uri().path() == CONNECT {
-                let is_admitted = (self.other_calls.admits)(&client, &request);
+                let standing = (self.other_calls.admits)(&client, &request);
                 let call = (request, respond);
-                tasks::spawn(Arc::clone(&self).answer(call, is_admitted, Arc::clone(&peer)));
+                tasks::spawn(Arc::clone(&self).answer(call, standing, Arc::clone(&peer)));
             } else {
                 match request.uri().path() {
                     JOIN => handshake_deadline.as_mut().reset(began + JOIN_TIMEOUT),
@@ -189,11 +190,11 @@ impl Inner {
     async fn answer(
         self: Arc<Self>,
         (request, mut respond): (Request<RecvStream>, SendResponse<Bytes>),
-        is_admitted: bool,
+        standing: Option<Standing>,
         metrics: Arc<OnceLock<PeerMetrics>>,
     ) {
         let mut frames = Frames::new(request.into_body());
-        let peer = match self.handshake.receive(&mut frames, is_admitted).await {
+        let peer = match self.handshake.receive(&mut frames, standing).await {
             Ok(peer) => peer,
             Err(status) => return grpc::refuse(&mut respond, &status),
         };
