@@ -2,6 +2,7 @@
 //! from one seed, and the checkers that watch them.
 
 mod activity;
+mod backups;
 pub mod check;
 mod clients;
 mod cluster;

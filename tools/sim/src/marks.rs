@@ -287,11 +287,13 @@ pub enum Mark {
     ForcedClusterLacksWrites,
     /// An empty founder refuses another one, because a third is missing.
     FounderWaits,
+    /// A restored member that waits for its majority joins another cluster.
+    RestoredMemberYields,
 }
 
 impl Mark {
     /// All marks. Every one of them is required of a set of runs.
-    pub const ALL: [Mark; 142] = [
+    pub const ALL: [Mark; 143] = [
         Mark::OldTail,
         Mark::Conflict,
         Mark::LongConflict,
@@ -434,6 +436,7 @@ impl Mark {
         Mark::HistoryFitted,
         Mark::ForcedClusterLacksWrites,
         Mark::FounderWaits,
+        Mark::RestoredMemberYields,
     ];
 }
 

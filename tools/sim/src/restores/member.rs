@@ -16,7 +16,7 @@ use wal::MemoryDisk;
 pub(crate) struct Machine {
     pub(super) disk: MemoryDisk,
     /// The file `MEMBERS`.
-    pub(super) members: Members,
+    pub(crate) members: Members,
     /// The marker file `EXCLUDED.*`.
     pub(super) excluded: Option<Exclusion>,
     pub(super) copies: Vec<(MemoryDisk, Members)>,
@@ -26,6 +26,11 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
+    /// Returns a machine with these files, on which no process runs.
+    pub(crate) fn with(disk: MemoryDisk, members: Members) -> Machine {
+        Machine { disk, members, ..Machine::default() }
+    }
+
     /// Kills the process, if there is one.
     pub(crate) fn stop(&mut self) {
         self.process = None;
@@ -101,6 +106,6 @@ fn extend(hash: &mut u64, key: Bytes) -> Option<u64> {
     Some(*hash)
 }
 
-pub(super) fn options() -> wal::Options {
+pub(crate) fn options() -> wal::Options {
     wal::Options { segment_bytes: 32 << 10, ..wal::Options::default() }
 }

@@ -1,5 +1,6 @@
 //! One run of a cluster, from a seed.
 
+use crate::backups;
 use crate::cluster::Cluster;
 use crate::digest::Digest;
 use crate::failure::{self, Failure};
@@ -32,6 +33,7 @@ pub fn run(seed: u64, overrides: &Overrides, traced: bool) -> Result<Report, Box
     let done = failure::catch(|| {
         cluster.run_phases();
         restores::run(seed, &mut cluster.marks, &mut cluster.trace);
+        backups::run(seed, &mut cluster.marks, &mut cluster.trace);
         fitting::run(seed, &mut cluster.marks, &mut cluster.trace);
     });
     let trace = cluster.trace.take_lines();
