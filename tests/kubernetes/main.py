@@ -13,6 +13,7 @@ import network
 from checks import Failure, require, wait_until
 from migration import Lease, Migration, System
 from node import Node, Pod, kubernetes_version
+from restores import restore_twice
 from rotation import Rotation
 from workload import Workload
 
@@ -25,15 +26,17 @@ def main(binary: str, folder: Path, peer: str) -> None:
     if peer:
         migrate_and_return(nodes, binary, peer)
     else:
-        kill_and_rotate(folder, nodes)
+        kill_and_rotate(folder, nodes, binary)
 
 
-def kill_and_rotate(folder: Path, nodes: list[Node]) -> None:
+def kill_and_rotate(folder: Path, nodes: list[Node], binary: str) -> None:
     start([node.member for node in nodes])
     start([node.api_server for node in nodes])
     report(f"three members and three API servers {kubernetes_version()} pass their probes")
 
     workload = Workload(nodes)
+    restore_twice(nodes, binary, workload)
+    report("API servers and a watcher of the gateway continue after two restores of one snapshot")
     try:
         workload.start()
         workload.wait_for_progress(nodes)
