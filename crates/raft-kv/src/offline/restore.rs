@@ -305,7 +305,7 @@ impl CheckedTarget {
         let raised = format!("The revision is now {revision}, and all earlier ones are compacted.");
         match (revision > found, dataset.is_revision_due) {
             (true, true) if self.planned.is_some() => {
-                format!("{raised} It rises again when the cluster begins to serve.")
+                format!("{raised} It may rise again when the cluster begins to serve.")
             }
             (true, _) => raised,
             (false, true) => {
@@ -333,12 +333,21 @@ impl CheckedTarget {
     ) -> Result<i64, String> {
         let (kept, founders) = (dataset.store.revision().0, self.member.cluster().first.len());
         if let Some(revisions) = self.bump {
-            return Ok(first_revision(kept, 0, Raise::By(revisions)).revision);
+            let revision = first_revision(kept, 0, Raise::By(revisions)).revision;
+            if let Some(archived) = archived.ok().filter(|it| revisions > 0 && *it > revision) {
+                cli::print_error(format_args!(
+                    "Warning: the archive has reached revision {archived}, so watchers that resume may \
+                     miss changes. Restart all clients, or choose a larger --bump-revision."
+                ));
+            }
+            return Ok(revision);
         }
         let (members, archived) = ((founders, self.planned), known_revision(archived));
         let Some(FirstRevision { revision, fallback }) =
             dataset.plan_revision(members, clock_revision(), archived)
         else {
+            // The members would say that only when it is too late for a flag.
+            warn_of(first_revision(kept, archived, Raise::ToClock(clock_revision())).fallback);
             return Ok(kept);
         };
         // Below the feature level of the entry, several members cannot agree to pass the archive.
@@ -351,7 +360,7 @@ impl CheckedTarget {
                     * SKIPPED_REVISIONS
             ));
         }
-        fallback.into_iter().for_each(|it| cli::print_error(format_args!("Warning: {it}.")));
+        warn_of(fallback);
         Ok(revision)
     }
 
@@ -362,6 +371,10 @@ impl CheckedTarget {
         let running = server::running_members(cluster);
         !running.is_empty() && !running.contains(&cluster.own.into())
     }
+}
+
+fn warn_of(fallback: Option<replica::Fallback>) {
+    fallback.into_iter().for_each(|it| cli::print_error(format_args!("Warning: {it}.")));
 }
 
 /// Returns the archive's highest revision. An archive that cannot be listed must not prevent a restore

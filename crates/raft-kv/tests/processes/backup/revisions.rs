@@ -75,7 +75,8 @@ fn archive_that_is_ahead_of_the_clock_is_a_floor_for_one_member_and_for_several(
             let mut cluster = archive.start_cluster(size).await;
             let restore = save_and_stop(&mut cluster);
             let variable = [format!("RAFTKV_BACKUP_URL={}", archive.url)];
-            let ahead = format!("{restore} --bump-revision={}", AHEAD - 1);
+            let (ahead, plain) =
+                (format!("{restore} --bump-revision={}", AHEAD - 1), restore.clone());
             for (words, expected) in [(ahead, AHEAD), (restore, AHEAD + BILLION)] {
                 cluster.members.iter_mut().for_each(Member::kill);
                 for member in &mut cluster.members {
@@ -86,6 +87,15 @@ fn archive_that_is_ahead_of_the_clock_is_a_floor_for_one_member_and_for_several(
                 cluster.wait_until_serving().await;
                 assert_eq!(revision(&cluster).await, expected);
                 until_archived(&cluster, expected, "").await;
+            }
+            cluster.members[0].kill();
+            wipe(&cluster.members[0]);
+            for (flag, warning) in
+                [("", "the archive is ahead"), (" --bump-revision=5", "has reached")]
+            {
+                let words = with_flags(&format!("{plain}{flag}"), &cluster.members[0]);
+                assert_prints(&run(&variable, &words).await, true, &[warning]);
+                wipe(&cluster.members[0]);
             }
             let says_why = |it: &Member| it.log().contains("the archive is ahead of");
             assert!(size == 1 || cluster.members.iter().any(says_why));

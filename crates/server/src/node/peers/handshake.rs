@@ -170,6 +170,13 @@ impl Handshake {
         } else {
             match LogSummary::of(published, NodeId(hello.from)).check(&LogSummary::decode(hello)) {
                 Err(Mismatch::Stop(_)) => {
+                    let url =
+                        hello::url_of(hello).map(|it| format!(" at {it}")).unwrap_or_default();
+                    warn_rate_limited(format!(
+                        "member {:x}{url} is of an earlier cluster, and knows this member with other \
+                         data; see `raft-kv status`",
+                        hello.from
+                    ));
                     self.service.contested_at.store(Some(Arc::new(Instant::now())));
                     return Err(UNPROVED.to_owned());
                 }
