@@ -205,7 +205,7 @@ fn restart_without_the_mount_fails_the_backup_until_it_returns() {
 #[test]
 fn emptied_directory_gets_a_new_backup_only_with_the_flag_unlike_a_new_url() {
     block_on(async {
-        let [mount, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [mount, other, away] = [(); 3].map(|()| tempfile::tempdir().unwrap());
         let mut cluster = Archive::in_directory(mount.path()).start_cluster(1).await;
         until_archived(&cluster, 1, "").await;
         for is_restarted in [false, true] {
@@ -214,11 +214,9 @@ fn emptied_directory_gets_a_new_backup_only_with_the_flag_unlike_a_new_url() {
                 cluster.members[0].start();
                 cluster.wait_until_serving().await;
             } else {
-                mount
-                    .path()
-                    .read_dir()
-                    .unwrap()
-                    .for_each(|it| fs::remove_dir_all(it.unwrap().path()).unwrap());
+                for entry in Vec::from_iter(mount.path().read_dir().unwrap().flatten()) {
+                    fs::rename(entry.path(), away.path().join(entry.file_name())).unwrap();
+                }
             }
             let error = async || status(&cluster, "").await["error"].to_string();
             until("the backup fails", async || error().await.contains("--backup-begin-again"))

@@ -121,12 +121,13 @@ fn separate_members_take_the_clock_before_their_first_client_and_their_archive_h
                 }
                 let endpoint = cluster.members[numbers[0]].endpoint();
                 // The first response of any kind has the raised revision.
-                loop {
-                    if let Some(status) = status(&endpoint).await {
-                        break status.header.unwrap().revision;
-                    }
-                    tokio::task::yield_now().await;
-                }
+                let mut first = None;
+                let responds = async || {
+                    first = status(&endpoint).await;
+                    first.is_some()
+                };
+                crate::support::store::until("it responds", responds).await;
+                first.unwrap().header.unwrap().revision
             };
             let raised = assert_takes_clock(restore_and_start(&[0, 1])).await;
             assert_eq!(restore_and_start(&[2]).await, raised);

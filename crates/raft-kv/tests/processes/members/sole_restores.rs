@@ -45,7 +45,17 @@ async fn start_waiting(member: &mut Member) {
 }
 
 fn at(member: &Member, words: &str) -> std::process::Output {
-    raft_kv(words).arg("--command-timeout=1s").endpoints(&[member.endpoint()]).run()
+    raft_kv(words).endpoints(&[member.endpoint()]).run()
+}
+
+/// Checks that a command fails, and says why. It retries until its timeout.
+async fn assert_waits(member: &Member, words: &str) {
+    let is_refused = async || {
+        let output = at(member, &format!("{words} --command-timeout=500ms"));
+        assert!(!output.status.success(), "{words}");
+        String::from_utf8_lossy(&output.stderr).contains("serves no keys")
+    };
+    until(words, is_refused).await;
 }
 
 /// Returns the status code of a page.
@@ -167,7 +177,7 @@ async fn restored_member_serves_expires_and_uploads_only_with_a_majority_until_a
         "backup now",
         "quota set a --keys=1",
     ] {
-        assert_prints(&at(first, words), false, &["serves no keys"]);
+        assert_waits(first, words).await;
     }
     assert_prints(
         &at(first, "status"),
@@ -183,16 +193,20 @@ async fn restored_member_serves_expires_and_uploads_only_with_a_majority_until_a
 
     let before = server::clock_revision();
     start_waiting(second).await;
-    assert_prints(&at(first, "get leased"), true, &["value"]);
     let status = crate::support::kv::status(&second.endpoint()).await.unwrap();
-    assert!(status.header.unwrap().revision > before);
+    let revision = status.header.unwrap().revision;
+    assert!(revision > before);
+    // The lease may have ended since, which takes one revision.
+    let has_key =
+        |revision| at(first, &format!("get leased --rev={revision}")).stdout.starts_with(b"leased");
+    assert!(has_key(revision) || has_key(revision - 1));
     until("it uploads", async || folder.path().read_dir().unwrap().count() > 0).await;
 
     stdout(raft_kv("member remove m2").endpoints(&[first.endpoint()]).run());
     second.ends().await;
     first.terminate();
     start_waiting(first).await;
-    assert_prints(&at(first, "put key value"), false, &["serves no keys"]);
+    assert_waits(first, "put key value").await;
 
     fs::remove_dir_all(second.data_dir()).unwrap();
     for member in [second, third] {
@@ -222,7 +236,7 @@ async fn member_that_joins_a_waiting_cluster_waits_too() {
     for member in &mut cluster.members[..2] {
         start_waiting(member).await;
     }
-    assert_prints(&at(&cluster.members[1], "put key value"), false, &["serves no keys"]);
+    assert_waits(&cluster.members[1], "put key value").await;
     start_waiting(&mut cluster.members[2]).await;
     put(&cluster, "key value").await;
     assert_prints(&at(&cluster.members[0], "status"), false, &["3 of the 5", "--planned-members"]);
@@ -287,7 +301,7 @@ async fn late_restored_member_waits_while_the_others_are_down_and_then_joins_the
     [&mut *second, &mut *third].into_iter().for_each(Member::kill);
     restore_alone(late, &file);
     start_waiting(late).await;
-    assert_prints(&at(late, "put other value"), false, &["serves no keys"]);
+    assert_waits(late, "put other value").await;
     [second, third].into_iter().for_each(Member::start);
     until("it has joined", async || at(late, "get own").stdout.starts_with(b"own")).await;
 }

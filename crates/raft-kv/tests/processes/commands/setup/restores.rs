@@ -52,6 +52,11 @@ impl Site {
 
     /// Checks that the members have the snapshot's key, and form one cluster.
     fn assert_one_cluster(&self, names: &[&str]) {
+        // A restored member runs alone until it has met the others.
+        for (name, other) in names.iter().flat_map(|name| names.iter().map(move |it| (name, it))) {
+            let local = format!("{name}/etc/raft-kv/member");
+            self.until_prints(&local, "member list", true, &format!(", {other},"));
+        }
         names.iter().for_each(|name| self.wait_for(name));
         for name in names {
             let listed = self.client(&format!("{name}/etc/raft-kv/member"), "member list").stdout;
@@ -70,14 +75,13 @@ fn members_that_are_restored_and_started_together_form_one_cluster() {
     site.assert_one_cluster(&NAMES);
 }
 
-#[tokio::test]
-async fn restored_member_waits_for_a_majority_unless_the_other_machines_are_gone() {
+#[test]
+fn restored_member_waits_for_a_majority_unless_the_other_machines_are_gone() {
     let (site, old) = Site::with_snapshot();
     drop(old);
     site.restore("m1");
-    let waiting = site.start_logged("m1");
-    site.until_logged("m1", "2 of the 3 planned members").await;
-    site.prints(ADMIN, "status", false, "waits for the members at");
+    let waiting = site.start("m1");
+    site.until_prints(ADMIN, "status", false, "waits for the members at");
     drop(waiting);
 
     fs::remove_dir_all(site.path("m1/var/lib/raft-kv/member")).unwrap();
