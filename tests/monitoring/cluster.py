@@ -34,6 +34,7 @@ class Cluster(Members):
             self.initial_cluster(*MEMBERS),
             *(f"--{side}{flag}" for side in ("", "peer-") for flag in tls),
             f"--backup-url=file://{self.archive}",
+            "--backup-begin-again",
             "--backup-unencrypted",
             *flags,
         )
